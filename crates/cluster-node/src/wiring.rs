@@ -32,9 +32,10 @@ use cluster_http::server::{STREAMS_PROTOCOL, Streams};
 use cluster_net::{Exchange, Host, Protocols, Serve};
 use cluster_otlp::{Origin, Traces};
 use cluster_peer::add::BlockAdder;
+use cluster_peer::census::{Census, Question};
 use cluster_peer::cluster::MainCluster;
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor};
-use cluster_peer::pintracker::{self, Holders, TrackerComponent};
+use cluster_peer::pintracker::{self, TrackerComponent};
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::usage::{self, Sizes};
 use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
@@ -360,7 +361,7 @@ fn tracker(
     base: &Base,
     Used { consensus, connector, monitor, sizes }: &Used,
 ) -> TrackerComponent {
-    let holders = Holders {
+    let census = Census {
         rpc: base.rpc.clone(),
         clock: Arc::clone(&base.clock),
         state: consensus.state(),
@@ -381,8 +382,8 @@ fn tracker(
         consensus: Arc::clone(consensus),
         connector: Arc::clone(connector),
         quota: Some(Arc::clone(sizes) as _),
-        others: holders.confirm(),
-        statuses: pintracker::ask_status_by_rpc(base.rpc.clone(), Arc::clone(&base.clock)),
+        others: census.asker(Question::Confirm(0)),
+        statuses: census.asker(Question::Status),
         scrub_interval: configuration.cluster.scrub_interval.get(),
         metrics: Arc::clone(&base.metrics),
         clock: Arc::clone(&base.clock),

@@ -15,12 +15,12 @@
 pub mod add;
 pub mod allocator;
 mod backoff;
+pub mod census;
 pub mod cluster;
 mod feed;
 mod follow;
 pub mod former;
 mod health;
-mod holders;
 pub mod informer;
 pub mod monitor;
 mod pinlog;

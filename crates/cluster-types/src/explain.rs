@@ -1,8 +1,7 @@
 //! Explains why a CID is not pinned everywhere it should be, and what to do about it. It uses only the pin and
 //! the status that each peer has reported, and sends no requests.
 
-use crate::integrity::KEPT_DAMAGED;
-use crate::status_cause::StatusCause;
+use crate::copies::{self, CopyState, Counting, PeerCopy, Reason};
 use crate::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinProgress, PinType, Timestamp, TrackerStatus};
 use serde::{Deserialize, Serialize};
 
@@ -78,11 +77,12 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
     let mut peers: Vec<ExplainedPeer> =
         status.peer_map.iter().map(|(peer, short)| explained(*peer, short, is_for(peer))).collect();
     peers.sort_by_key(|peer| !peer.should_hold);
-    let holders = peers.iter().filter(|peer| peer.status == TrackerStatus::PINNED).count() as u64;
-    let wanted = peers.iter().filter(|peer| peer.should_hold).count() as u64;
+    let all = PeerCopy::all(status);
+    let holders = all.iter().filter(|copy| copy.state.counts(Counting::Staying)).count();
+    let found = copies::count(&all, Counting::Staying);
+    let wanted = peers.iter().filter(|peer| peer.should_hold).count();
     let min = pin.map_or(0, |pin| pin.options.replication_factor_min);
-    // As in the health report: for a pin that every peer should hold, one copy is the minimum.
-    let needed = u64::try_from(min).unwrap_or(1);
+    let needed = copies::needed(min);
     let summary = match pin {
         None if peers.iter().all(|peer| peer.status == TrackerStatus::UNPINNED) => {
             "This CID is not in the pinset, and no peer has pending work for it.".to_owned()
@@ -92,14 +92,19 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
             "The content is sharded, with one pin per shard: `ipfs-cluster-ctl pin ls --filter shard-pin` lists them."
                 .to_owned()
         }
-        Some(_) if holders >= wanted => format!("Fully replicated: pinned on {holders} of {wanted} peers."),
+        Some(_) if found < needed && holders >= needed => format!(
+            "Pinned on {holders} of {wanted} peers. Some share an IPFS daemon, so the copies are below the minimum of {needed}."
+        ),
+        Some(pin) if holders >= wanted && (everywhere || pin.allocations.len() >= needed) => {
+            format!("Fully replicated: pinned on {holders} of {wanted} peers.")
+        }
         Some(_) if holders >= needed => {
             format!("Pinned on {holders} of {wanted} peers, which meets the minimum of {needed}; the rest are pending.")
         }
         Some(_) => format!("Pinned on {holders} of {wanted} peers, below the minimum of {needed}."),
     };
     let name = pin.map(|pin| pin.options.name.clone()).unwrap_or_default();
-    Explanation { cid, name, in_pinset: pin.is_some(), wanted_min: min, holders, summary, peers }
+    Explanation { cid, name, in_pinset: pin.is_some(), wanted_min: min, holders: holders as u64, summary, peers }
 }
 
 fn explained(peer: PeerId, short: &PinInfoShort, should_hold: bool) -> ExplainedPeer {
@@ -119,62 +124,61 @@ fn explained(peer: PeerId, short: &PinInfoShort, should_hold: bool) -> Explained
 
 /// What a user can do about a pin with this status.
 fn advice(short: &PinInfoShort) -> &'static str {
-    let causes = StatusCause::all_in(&short.error);
-    let has = |cause: StatusCause| causes.contains(&cause);
-    // A retry that has fetched nothing yet has the same problem as the attempt before it.
-    let cannot_pin = short.status == TrackerStatus::PIN_ERROR || short.is_retrying() && short.progress.is_none();
-    let has_failed = cannot_pin || matches!(short.status, TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR);
-    match short.status {
-        _ if cannot_pin && has(StatusCause::Full) => {
+    use CopyState::{Damaged, Dropped, Elsewhere, Failed, Fetching, Kept, KeptDamaged, NotUnpinned, Retrying, Unknown};
+    let state = CopyState::of(short.status, &short.error);
+    match state {
+        Fetching | Retrying(_) if short.progress.is_some() => "",
+        // A retry that has fetched nothing yet has the same problem as the attempt before it.
+        Failed(Reason::Full) | Retrying(Reason::Full) | Damaged(Reason::Full) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
-        _ if cannot_pin && has(StatusCause::Blocked) => {
+        Failed(Reason::Blocked) | Retrying(Reason::Blocked) | Damaged(Reason::Blocked) => {
             "A denylist of this peer names a part of the content. Unpin it, or remove the rule and run `ipfs-cluster-ctl \
              recover CID`."
         }
-        _ if cannot_pin && has(StatusCause::Damaged) => {
+        Damaged(_) => {
             "The peer repairs its copy from other copies, and retries until it is whole. If no other peer has the damaged \
              blocks, add the content again with `ipfs-cluster-ctl add`."
         }
-        _ if cannot_pin && has(StatusCause::NotConnected) => {
+        Failed(Reason::NotConnected) | Retrying(Reason::NotConnected) => {
             "No member has the content. Upload it with `ipfs-cluster-ctl add`, or connect the peer to the public IPFS \
              network with `ipfs-cluster-service up --public`. The pin is retried automatically."
         }
-        _ if cannot_pin && has(StatusCause::NoProvider) => {
+        Failed(Reason::NoProvider) | Retrying(Reason::NoProvider) => {
             "No provider was found for the content: check that a node that has it is online, or pass its address in the \
              `origins` option of `POST /pins/{cid}`. A Kubo and an embedded node can fetch from each other only if that node has \
              joined the IPFS network. The pin is retried automatically."
         }
-        _ if has_failed && has(StatusCause::DaemonSilent) => {
+        Failed(reason) | Retrying(reason) | NotUnpinned(reason) | Unknown(reason) if reason == Reason::DaemonSilent => {
             "The IPFS daemon does not answer: check that it is running at the address set in `ipfs_connector`. The \
              operation is retried automatically."
         }
-        TrackerStatus::CLUSTER_ERROR if has(StatusCause::PeerSilent) => {
+        Unknown(Reason::PeerSilent) => {
             "The peer does not answer: check that it is running and reachable. If it is gone permanently, remove it \
              with `ipfs-cluster-ctl peers rm`."
         }
-        TrackerStatus::CLUSTER_ERROR => "The peer cannot determine the status: check its log.",
-        TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR => {
+        Unknown(_) => "The peer cannot determine the status: check its log.",
+        Failed(_) | NotUnpinned(_) => {
             "The operation is retried automatically; run `ipfs-cluster-ctl recover` to retry now."
         }
-        TrackerStatus::UNEXPECTEDLY_UNPINNED => {
+        Dropped => {
             "The content was unpinned directly on the IPFS daemon. It is pinned again automatically; run \
              `ipfs-cluster-ctl recover` to do so now."
         }
-        TrackerStatus::PINNING if short.progress.is_some() => "",
+        Fetching if short.status == TrackerStatus::PIN_QUEUED => "",
         // The attempt that is under way is counted too.
-        TrackerStatus::PINNING if short.is_retrying() || short.attempt_count > 1 => {
+        Fetching | Retrying(_) if state != Fetching || short.attempt_count > 1 => {
             "An earlier attempt failed; the pin is being retried."
         }
-        TrackerStatus::PINNING => {
+        Fetching => {
             "The peer is searching for the content; no blocks have arrived yet. If none arrive, the attempt fails with a reason \
              after `pin_timeout`."
         }
-        TrackerStatus::REMOTE if short.error.starts_with(KEPT_DAMAGED) => {
+        KeptDamaged => {
             "Other peers can fetch the good blocks from here. If no peer has the damaged ones, add the content again with \
              `ipfs-cluster-ctl add`."
         }
-        TrackerStatus::REMOTE if !short.error.is_empty() => {
+        Kept | Elsewhere if !short.error.is_empty() => {
             "The content is kept here until enough of the allocated peers have pinned it."
         }
         _ => "",
@@ -212,6 +216,20 @@ mod tests {
         status.peer_map.insert(other, short(TrackerStatus::PINNED, ""));
         assert!(explain(cid, Some(&pin), &status).summary.starts_with("Fully replicated"));
         assert!(explain(cid, None, &status).summary.contains("not in the pinset"));
+    }
+
+    #[test]
+    fn peers_with_one_daemon_are_not_fully_replicated() {
+        let cid = Cid(Default::default());
+        let options = PinOptions { replication_factor_min: 2, replication_factor_max: 2, ..PinOptions::default() };
+        let pin = Pin { allocations: vec![PeerId::random(), PeerId::random()], ..Pin::new(cid, options) };
+        let pinned = PinInfoShort { ipfs_peer_id: Some(PeerId::random()), ..short(TrackerStatus::PINNED, "") };
+        let mut status = GlobalPinInfo::default();
+        status.peer_map.extend(pin.allocations.iter().map(|peer| (*peer, pinned.clone())));
+
+        let told = explain(cid, Some(&pin), &status);
+
+        assert!(told.holders == 2 && told.summary.contains("below the minimum of 2"), "{told:?}");
     }
 
     /// The texts are real errors of the connectors, and of calls between peers.

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 /// The beginning of the error of a copy that is damaged. Its status is `pin_error` until it is whole again.
 pub const DAMAGED: &str = "the copy is damaged";
 
+/// How the status message begins of a copy that a peer keeps, although the pin is allocated to others.
+pub const KEPT: &str = "kept for now";
+
 /// How the status message begins of a damaged copy that a peer keeps for its good blocks, although the pin is allocated
 /// to others.
 pub const KEPT_DAMAGED: &str = "kept for now, although it is damaged";

@@ -9,7 +9,8 @@ use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
-use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
+use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::future::try_join;
 use futures::{StreamExt, TryFutureExt, stream};
 use tokio::sync::mpsc;
@@ -177,10 +178,12 @@ impl Restorer<'_> {
     /// The peers that should hold an existing pin and that answer, and whether one of them has all that `pin` needs.
     async fn holders(&self, existing: &Requests, pin: &Pin) -> Result<(Vec<PeerId>, bool)> {
         let Some(existing) = existing.pin() else { return Ok((Vec::new(), false)) };
-        let mut statuses = self.rpc.call::<Cluster::Status>(Target::Local, pin.cid).await?.peer_map;
-        statuses.retain(|_, at| !at.status.intersects(TrackerStatus::REMOTE | TrackerStatus::CLUSTER_ERROR));
-        let is_pinned = statuses.values().any(|at| at.status == TrackerStatus::PINNED);
-        Ok((statuses.into_keys().collect(), is_pinned && existing.max_depth == pin.max_depth))
+        let mut copies = PeerCopy::all(&self.rpc.call::<Cluster::Status>(Target::Local, pin.cid).await?);
+        copies.retain(|copy| {
+            !copy.state.is_kept() && !matches!(copy.state, CopyState::Elsewhere | CopyState::Unknown(_))
+        });
+        let is_pinned = copies::count(&copies, Counting::Staying) > 0;
+        Ok((copies.iter().map(|copy| copy.peer).collect(), is_pinned && existing.max_depth == pin.max_depth))
     }
 }
 

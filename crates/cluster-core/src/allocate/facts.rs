@@ -121,5 +121,5 @@ impl Facts {
 /// The copies that the pins of a placement need. For pins that every member should hold, one is enough.
 #[must_use]
 pub fn needed(placement: &Placement) -> usize {
-    usize::try_from(placement.minimum).unwrap_or(1).max(1)
+    cluster_types::copies::needed(placement.minimum)
 }

@@ -5,9 +5,9 @@
 
 use super::Entry;
 use crate::pinset::digest::short_hash;
-use crate::pinset::leaving::Report;
+use cluster_types::Pin;
+use cluster_types::copies::{self, Counting, PeerCopy};
 use cluster_types::event::EventKind;
-use cluster_types::{PeerId, Pin};
 
 /// What was reported about the copies of a pin. The default is that of a new pin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,25 +39,27 @@ impl Watch {
     }
 
     /// Takes the reports of the present peers that should hold the pin, and returns the events.
-    pub fn update(&mut self, pin: &Pin, reports: &[(PeerId, Report)]) -> Vec<Entry> {
+    pub fn update(&mut self, pin: &Pin, reports: &[PeerCopy]) -> Vec<Entry> {
         let version = short_hash(&[&pin.to_proto()]);
         if version != self.version {
             *self = Self { version, is_failed: self.is_failed, ..Self::default() };
         }
-        let copies = reports.iter().filter(|(_, report)| *report == Report::Holds).count();
-        let is_complete = copies > 0 && !reports.iter().any(|(_, report)| matches!(report, Report::Lacks { .. }));
+        let copies = copies::count(reports, Counting::Staying);
+        let holds = |copy: &PeerCopy| copy.state.counts(Counting::Staying);
+        let is_complete = copies > 0 && reports.iter().all(|copy| holds(copy) || !copy.state.is_answer());
         // A pin of every member is replicated when all have it, and stays so while one has it.
-        let minimum = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
+        let minimum = copies::needed(pin.options.replication_factor_min);
         let is_replicated = copies >= minimum && (is_complete || self.is_replicated || !pin.is_everywhere());
         let entry = |kind, count: u32, peer, detail| {
             let entry = Entry::new(kind, &[&[kind as u8], &version, &count.to_be_bytes()]);
             Entry { cid: Some(pin.cid), peer, name: pin.options.name.clone(), detail, ..entry }
         };
         let mut events = Vec::new();
-        if let Some((peer, error)) = reports.iter().find_map(failure).filter(|_| !self.is_failed) {
+        let has_failed = |copy: &&PeerCopy| !copy.said.error.is_empty() && !copy.state.counts(Counting::Readable);
+        if let Some(failed) = reports.iter().find(has_failed).filter(|_| !self.is_failed) {
             (self.is_failed, self.failures) = (true, self.failures.wrapping_add(1));
-            events.push(entry(EventKind::PinFailed, self.failures, Some(peer), error.to_owned()));
-        } else if self.is_failed && copies > 0 && copies == reports.len() {
+            events.push(entry(EventKind::PinFailed, self.failures, Some(failed.peer), failed.said.error.clone()));
+        } else if self.is_failed && copies > 0 && reports.iter().all(holds) {
             self.is_failed = false;
             events.push(entry(EventKind::PinRecovered, self.failures, None, String::new()));
         }
@@ -92,18 +94,12 @@ impl Watch {
     }
 }
 
-fn failure((peer, report): &(PeerId, Report)) -> Option<(PeerId, &str)> {
-    match report {
-        Report::Lacks { error, .. } if !error.is_empty() => Some((*peer, error)),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use EventKind::{PinDegraded, PinFailed, PinRecovered, PinReplicated};
-    use cluster_types::{Cid, PinOptions};
+    use cluster_types::copies::{CopyState, Reason};
+    use cluster_types::{Cid, PeerId, PinOptions};
     use std::collections::BTreeSet;
 
     /// Each word is a round of reports: a peer `h`olds the pin, is `w`orking on it, has `f`ailed, or is `s`ilent.
@@ -111,14 +107,20 @@ mod tests {
         let options =
             PinOptions { replication_factor_min: minimum, replication_factor_max: minimum, ..PinOptions::default() };
         let (pin, mut watch) = (Pin::new(Cid(Default::default()), options), Watch::default());
-        let report = |letter| match letter {
-            'h' => Report::Holds,
-            's' => Report::Silent,
-            _ => Report::Lacks { error: if letter == 'f' { "full".into() } else { String::new() }, fetched: 0 },
+        let report = |letter| {
+            let (state, error) = match letter {
+                'h' => (CopyState::Whole, ""),
+                's' => (CopyState::Silent, ""),
+                'f' => (CopyState::Failed(Reason::Full), "full"),
+                _ => (CopyState::Fetching, ""),
+            };
+            let mut copy = PeerCopy::new(PeerId::random(), state);
+            copy.said.error = error.into();
+            copy
         };
         let round = |(number, word): (usize, &str)| {
             watch = Watch::from_bytes(&watch.to_bytes()).unwrap();
-            let reports: Vec<_> = word.chars().map(|letter| (PeerId::random(), report(letter))).collect();
+            let reports: Vec<_> = word.chars().map(report).collect();
             watch.update(&pin, &reports).into_iter().map(move |entry| (number, entry))
         };
         rounds.split(' ').enumerate().flat_map(round).collect()

@@ -1,6 +1,7 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
 use super::following::Version;
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, Pin, Purpose, Requests, Timestamp};
 
@@ -16,6 +17,23 @@ pub enum Copies {
     Partial,
     /// All of its peers have answered that they lack it.
     Unfetched,
+}
+
+impl Copies {
+    /// Takes the copies of the peers that should hold a version. If all members should, all must have it.
+    #[must_use]
+    pub fn of(pin: &Pin, copies: &[PeerCopy]) -> Self {
+        let mut holders = copies.iter().map(|copy| copy.state).filter(|state| *state != CopyState::Refuses);
+        let is_unfetched = |state| matches!(state, CopyState::Fetching | CopyState::Retrying(_) | CopyState::Failed(_));
+        if copies::count(copies, Counting::Staying) >= copies::needed(pin.options.replication_factor_min)
+            && (!pin.is_everywhere() || holders.clone().all(|state| state.counts(Counting::Staying)))
+        {
+            return Self::Complete;
+        }
+        // A peer that refuses to answer can have a copy.
+        let is_known = copies.iter().all(|copy| copy.state.is_answer());
+        if is_known && holders.all(is_unfetched) { Self::Unfetched } else { Self::Partial }
+    }
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
@@ -125,6 +143,21 @@ mod tests {
     use super::Copies::{Complete, Partial, Unfetched};
     use super::*;
     use cluster_testkit::contract::{cid, pin};
+
+    #[test]
+    fn a_version_is_unfetched_only_if_no_peer_can_have_a_copy() {
+        use CopyState::{Damaged, Failed, Fetching, Refuses, Silent, Whole};
+        let of = |min: i32, states: [CopyState; 2]| {
+            let mut pin = Pin::new(Cid(Default::default()), Default::default());
+            (pin.options.replication_factor_min, pin.options.replication_factor_max) = (min, min);
+            Copies::of(&pin, &states.map(|state| PeerCopy::new(cluster_types::PeerId::random(), state)))
+        };
+        let reason = copies::Reason::Other;
+        assert_eq!([of(1, [Whole, Silent]), of(-1, [Whole, Refuses])], [Complete; 2]);
+        assert_eq!([of(2, [Whole, Fetching]), of(-1, [Whole, Silent])], [Partial; 2]);
+        assert_eq!([of(1, [Damaged(reason), Fetching]), of(1, [Refuses, Fetching])], [Partial; 2]);
+        assert_eq!(of(1, [Failed(reason), Fetching]), Unfetched);
+    }
 
     #[test]
     fn a_version_with_a_copy_goes_only_when_enough_later_ones_are_complete() {

@@ -2,43 +2,10 @@
 //! is draining, its pins have been allocated to others. These may still be fetching the content, and from this very
 //! peer if nobody else has it.
 
-use cluster_types::{PeerId, Pin, TrackerStatus};
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
+use cluster_types::integrity::KEPT;
+use cluster_types::{PeerId, Pin, Placement};
 use std::fmt;
-
-/// The beginning of the status message of a copy that a peer keeps although the pin is allocated to others.
-pub const KEPT: &str = "kept for now";
-
-/// Whether a status is that of such a copy.
-#[must_use]
-pub fn is_kept(status: TrackerStatus, message: &str) -> bool {
-    status == TrackerStatus::REMOTE && message.starts_with(KEPT)
-}
-
-/// The answer of an allocated peer when it is asked about a pin.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Report {
-    /// Its daemon has pinned the CID. If it was asked to confirm that, it has read and hashed the copy, provided that
-    /// it can.
-    Holds,
-    /// Its daemon has pinned the CID, and the check of the copy has not ended.
-    Checking,
-    /// It uses the daemon of the peer that asks, so it has no copy of its own.
-    SharesDaemon {
-        /// Whether it has pinned the CID there.
-        is_pinned: bool,
-    },
-    /// Its daemon has not pinned the CID, or not yet.
-    Lacks {
-        /// Why, or empty.
-        error: String,
-        /// How many bytes of it the daemon has fetched, as far as that is known.
-        fetched: u64,
-    },
-    /// It could not be asked.
-    Silent,
-    /// It refuses to report its pins to this peer. It may hold nothing.
-    Refuses,
-}
 
 /// Too few other peers have confirmed that they hold the content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,8 +14,17 @@ pub struct StillNeeded {
     pub holders: usize,
     /// How many must.
     pub needed: usize,
-    /// Those that have not, and what they reported.
-    pub others: Vec<(PeerId, Report)>,
+    /// What the peers that were asked have.
+    pub copies: Vec<PeerCopy>,
+}
+
+impl StillNeeded {
+    /// How many bytes of the content each of the peers that lack it has fetched at least.
+    #[must_use]
+    pub fn fetched(&self) -> u64 {
+        let lacking = self.copies.iter().filter(|copy| !copy.state.counts(Counting::Staying));
+        lacking.map(|copy| copy.said.progress.map_or(0, |progress| progress.bytes)).min().unwrap_or(0)
+    }
 }
 
 impl fmt::Display for StillNeeded {
@@ -60,17 +36,32 @@ impl fmt::Display for StillNeeded {
             "{KEPT}: {} of the {} peers that must hold it first have confirmed a copy",
             self.holders, self.needed
         )?;
-        for (peer, report) in &self.others {
-            match report {
-                Report::Lacks { error, .. } if !error.is_empty() => write!(f, "; {peer} could not pin it: {error}")?,
-                Report::Silent => write!(f, "; {peer} does not answer")?,
-                Report::Refuses => write!(f, "; {peer} refuses to report its pins: configure it to trust this peer")?,
-                Report::SharesDaemon { .. } => write!(f, "; {peer} uses the same IPFS daemon as this peer")?,
-                Report::Holds | Report::Checking | Report::Lacks { .. } => {}
+        for (at, copy @ PeerCopy { peer, said, .. }) in self.copies.iter().enumerate() {
+            let is_twin =
+                |other: &&PeerCopy| said.ipfs_peer_id.is_some() && other.said.ipfs_peer_id == said.ipfs_peer_id;
+            match (copy.state, self.copies[..at].iter().find(is_twin)) {
+                (CopyState::Silent, _) => write!(f, "; {peer} does not answer")?,
+                (CopyState::Refuses, _) => {
+                    write!(f, "; {peer} refuses to report its pins: configure it to trust this peer")?;
+                }
+                _ if copy.is_shared => write!(f, "; {peer} uses the same IPFS daemon as this peer")?,
+                (_, Some(twin)) => {
+                    write!(f, "; {peer} uses the same IPFS daemon as {}, so they have one copy", twin.peer)?
+                }
+                _ if !said.error.is_empty() => write!(f, "; {peer} could not pin it: {}", said.error)?,
+                _ => {}
             }
         }
         Ok(())
     }
+}
+
+/// Whether a pin's allocated peers should be asked to check their copies. That is of no use while too few have one: a
+/// pin can wait for days for the last of them.
+#[must_use]
+pub fn is_worth_checking(pin: &Pin, copies: &[PeerCopy]) -> bool {
+    copies::count(copies, Counting::Staying) >= copies::needed(pin.options.replication_factor_min)
+        || copies.iter().any(|copy| copy.is_shared && copy.state.counts(Counting::Staying))
 }
 
 /// Checks that enough of a pin's allocated peers have confirmed that they hold it. Only a confirmation counts: a peer
@@ -78,12 +69,24 @@ impl fmt::Display for StillNeeded {
 ///
 /// # Errors
 /// When too few have.
-pub fn may_leave(pin: &Pin, reports: impl IntoIterator<Item = (PeerId, Report)>) -> Result<(), StillNeeded> {
+pub fn may_leave(pin: &Pin, copies: &[PeerCopy]) -> Result<(), StillNeeded> {
     // Also if the pin has fewer allocations than that, as after a removal: this copy is then one of its minimum.
-    let needed = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
-    let (holding, others): (Vec<_>, Vec<_>) = reports.into_iter().partition(|(_, report)| *report == Report::Holds);
-    let holders = holding.len();
-    if holders < needed { Err(StillNeeded { holders, needed, others }) } else { Ok(()) }
+    let needed = copies::needed(pin.options.replication_factor_min);
+    let holders = copies::count(copies, Counting::Confirmed);
+    if holders < needed { Err(StillNeeded { holders, needed, copies: copies.to_vec() }) } else { Ok(()) }
+}
+
+/// Whether a pin has its copies at all of its peers, so that the peer `me` need not keep blocks for it without a pin.
+#[must_use]
+pub fn is_settled(placement: &Placement, copies: &[PeerCopy], me: PeerId) -> bool {
+    let holds = |peer: &PeerId| copies.iter().any(|copy| copy.peer == *peer && copy.state.counts(Counting::Staying));
+    if placement.is_everywhere() {
+        // Not all members answer, for example to a follower.
+        return holds(&me) && copies.iter().all(|copy| !copy.state.is_answer() || holds(&copy.peer));
+    }
+    let allocated = copies.iter().filter(|copy| placement.peers.contains(&copy.peer));
+    placement.peers.iter().all(holds)
+        && copies::count(allocated, Counting::Staying) >= copies::needed(placement.minimum)
 }
 
 /// How a peer gives up a pin that is allocated to others.
@@ -99,70 +102,69 @@ pub enum Release {
 ///
 /// # Errors
 /// When the copy is still needed.
-pub fn release(pin: &Pin, mut reports: Vec<(PeerId, Report)>) -> Result<Release, StillNeeded> {
-    if reports.iter().any(|(_, report)| *report == Report::SharesDaemon { is_pinned: true }) {
-        return Ok(Release::HandOver);
+pub fn release(pin: &Pin, copies: &[PeerCopy]) -> Result<Release, StillNeeded> {
+    let shared = Vec::from_iter(copies.iter().filter(|copy| copy.is_shared).cloned());
+    if shared.is_empty() {
+        return may_leave(pin, copies).map(|()| Release::Unpin);
     }
-    if reports.iter().any(|(_, report)| matches!(report, Report::SharesDaemon { .. })) {
-        // The other copies do not matter: only that member can take this one over.
-        reports.retain(|(_, report)| matches!(report, Report::SharesDaemon { .. }));
-        return Err(StillNeeded { holders: 0, needed: 1, others: reports });
+    // The other copies do not matter: only such a member can take this one over.
+    match copies::count(&shared, Counting::Confirmed) {
+        0 => Err(StillNeeded { holders: 0, needed: 1, copies: shared }),
+        _ => Ok(Release::HandOver),
     }
-    may_leave(pin, reports).map(|()| Release::Unpin)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use CopyState::{Checking, Confirmed, Fetching, Kept, Refuses, Silent, Whole};
+    use cluster_types::copies::Reason;
     use cluster_types::{Cid, PinOptions};
 
-    fn pin(min: i32, peers: usize) -> Pin {
-        let options = PinOptions { replication_factor_min: min, ..PinOptions::default() };
-        let allocations = (0..peers).map(|_| PeerId::random()).collect();
-        Pin { allocations, ..Pin::new(Cid(Default::default()), options) }
+    fn pin(min: i32) -> Pin {
+        Pin::new(Cid(Default::default()), PinOptions { replication_factor_min: min, ..PinOptions::default() })
     }
 
-    fn lacks(error: &str) -> Report {
-        Report::Lacks { error: error.into(), fetched: 0 }
+    fn copy(state: CopyState) -> PeerCopy {
+        PeerCopy::new(PeerId::random(), state)
     }
 
     /// Returns how many hold it and how many must, if those are too few.
-    fn asked<const N: usize>(min: i32, reports: [Report; N]) -> Option<(usize, usize)> {
-        let pin = pin(min, N);
-        let reports = pin.allocations.clone().into_iter().zip(reports);
-        may_leave(&pin, reports).err().map(|needed| (needed.holders, needed.needed))
+    fn asked<const N: usize>(min: i32, states: [CopyState; N]) -> Option<(usize, usize)> {
+        may_leave(&pin(min), &states.map(copy)).err().map(|needed| (needed.holders, needed.needed))
     }
 
     #[test]
     fn the_minimum_number_of_peers_and_at_least_one_must_confirm() {
-        use Report::{Holds, Refuses, Silent};
-        assert_eq!(asked(2, [Holds, lacks(""), Holds]), None);
-        assert_eq!(asked(2, [Holds, lacks(""), Silent]), Some((1, 2)));
-        assert_eq!(asked(0, [lacks("")]), Some((0, 1)));
+        assert_eq!(asked(2, [Confirmed, Fetching, Confirmed]), None);
+        assert_eq!(asked(2, [Confirmed, Fetching, Silent]), Some((1, 2)));
+        assert_eq!(asked(0, [Fetching]), Some((0, 1)));
         assert_eq!(asked(1, [Refuses, Silent]), Some((0, 1)), "a refusal is no confirmation");
-        assert_eq!(asked(3, [Holds]), Some((1, 3)), "also if the pin has too few allocations");
+        assert_eq!(asked(1, [Whole, Kept, Checking]), Some((0, 1)), "nor is a status");
+        assert_eq!(asked(3, [Confirmed]), Some((1, 3)), "also if the pin has too few allocations");
     }
 
     #[test]
     fn a_copy_in_a_shared_daemon_is_handed_over_and_never_unpinned() {
-        let decided = |reports: [Report; 2]| {
-            let pin = pin(1, 2);
-            release(&pin, pin.allocations.iter().copied().zip(reports).collect()).ok()
-        };
-        let shares = |is_pinned| Report::SharesDaemon { is_pinned };
-        assert_eq!(decided([Report::Holds, shares(true)]), Some(Release::HandOver));
-        assert_eq!(decided([Report::Holds, shares(false)]), None);
-        assert_eq!(decided([Report::Holds, Report::Silent]), Some(Release::Unpin));
-        assert_eq!(decided([Report::Checking, Report::Silent]), None);
+        let decided = |copies: [PeerCopy; 2]| release(&pin(1), &copies).ok();
+        let shared = |state| PeerCopy { is_shared: true, ..copy(state) };
+        assert_eq!(decided([copy(Confirmed), shared(Confirmed)]), Some(Release::HandOver));
+        assert_eq!(decided([copy(Confirmed), shared(Fetching)]), None);
+        assert_eq!(decided([copy(Confirmed), copy(Silent)]), Some(Release::Unpin));
+        assert_eq!(decided([copy(Checking), copy(Silent)]), None);
     }
 
     #[test]
     fn the_reason_names_the_peers_that_need_attention() {
-        let pin = pin(2, 4);
-        let reports = [Report::Holds, Report::Refuses, lacks("its disk is full"), lacks("")];
-        let text = may_leave(&pin, pin.allocations.clone().into_iter().zip(reports)).expect_err("too few").to_string();
+        let mut copies = [Confirmed, Confirmed, Refuses, CopyState::Failed(Reason::Full), Fetching].map(copy);
+        let daemon = Some(PeerId::random());
+        copies[..2].iter_mut().for_each(|copy| copy.said.ipfs_peer_id = daemon);
+        copies[3].said.error = "its disk is full".into();
 
-        let [_, refuses, failed, fetching] = &pin.allocations[..] else { panic!("four peers") };
+        let text = may_leave(&pin(2), &copies).expect_err("too few").to_string();
+
+        let [holder, twin, refuses, failed, fetching] = copies.map(|copy| copy.peer);
+        assert!(text.contains(&format!("{twin} uses the same IPFS daemon as {holder}")), "{text}");
         assert!(text.contains(&format!("{refuses} refuses to report")), "{text}");
         assert!(text.contains(&format!("{failed} could not pin it: its disk is full")), "{text}");
         assert!(!text.contains(&fetching.to_string()), "{text}");

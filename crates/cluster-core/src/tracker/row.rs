@@ -12,7 +12,7 @@
 //! last check: 0xFE, which begins no text │ varint seconds since 1970
 //! ```
 
-use cluster_types::integrity::DAMAGED;
+use cluster_types::copies::CopyState;
 use cluster_types::store::{Batch, Table};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
 use unsigned_varint::{decode, encode};
@@ -91,7 +91,8 @@ impl Row {
     /// Whether the copy is known to be damaged. It stays so until a check finds it whole.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
-        self.status == TrackerStatus::PIN_ERROR && self.error.starts_with(DAMAGED)
+        self.status == TrackerStatus::PIN_ERROR
+            && matches!(CopyState::of(self.status, &self.error), CopyState::Damaged(_))
     }
 
     /// The row as bytes.

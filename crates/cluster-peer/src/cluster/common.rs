@@ -1,15 +1,13 @@
 //! Checks, for a draining peer, that the other members also hold its pins that every member should hold.
 
 use super::MainCluster;
-use crate::holders::AskPeer;
+use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
-use cluster_core::pinset::leaving::Report;
+use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
-use cluster_types::integrity::DAMAGED;
-use cluster_types::{Cid, Holding, PeerId, Pin, Placement, TrackerStatus, Waiting};
-use futures::future::join_all;
+use cluster_types::{Cid, Holding, PeerId, Pin, Placement, Waiting};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use std::collections::BTreeSet;
@@ -28,7 +26,7 @@ pub(super) struct CommonPins {
     /// The pins that were not read yet. `None` after the last one.
     pages: Option<PageStream<Pin, StateError>>,
     unconfirmed: BTreeSet<Cid>,
-    ask: AskPeer,
+    question: Question,
 }
 
 /// What is left.
@@ -51,8 +49,7 @@ impl CommonPins {
         let (changes, pages) = (cluster.parts.consensus.changes(), Some(everywhere(&state)));
         // These pins do not change when a peer drains, so the checks for an earlier drain must be excluded by its time.
         let occasion = cluster.parts.clock.now().wall.unix_nanos().cast_unsigned();
-        let ask = cluster.holders().confirm_for(occasion);
-        Self { state, changes, pages, unconfirmed: BTreeSet::new(), ask }
+        Self { state, changes, pages, unconfirmed: BTreeSet::new(), question: Question::Confirm(occasion) }
     }
 
     /// Asks the others about the next pins, and again about those that were not confirmed.
@@ -125,27 +122,12 @@ impl CommonPins {
             }
             return Ok(waiting);
         }
-        let reports = join_all(others.iter().map(|peer| (self.ask)(*peer, held.clone()))).await;
-        for (at, cid) in held.into_iter().enumerate() {
-            let missing = others.iter().zip(&reports).find_map(|(peer, reports)| {
-                let name = cluster.roster.name_of(peer);
-                match reports.get(at).unwrap_or(&Report::Silent) {
-                    Report::Holds | Report::SharesDaemon { is_pinned: true } => None,
-                    Report::Checking => Some(format!("{name} ({peer}) is checking its copies of them")),
-                    Report::SharesDaemon { .. } => {
-                        Some(format!("{name} ({peer}) uses the same IPFS daemon, and has not pinned them yet"))
-                    }
-                    Report::Lacks { error, .. } if error.is_empty() => {
-                        Some(format!("{name} ({peer}) is fetching them"))
-                    }
-                    Report::Lacks { error, .. } => Some(format!("{name} ({peer}) could not pin them: {error}")),
-                    Report::Silent => Some(format!("{name} ({peer}) does not answer")),
-                    Report::Refuses => {
-                        Some(format!("{name} ({peer}) refuses to report its pins: configure it to trust this peer"))
-                    }
-                }
-            });
-            match missing {
+        let tally = cluster.census.take(self.question, all_of(&others, &held)).await;
+        for cid in held {
+            let missing = tally.of(&cid).iter().find(|copy| !copy.state.counts(Counting::Confirmed));
+            match missing
+                .map(|copy| format!("{} ({}) {}", cluster.roster.name_of(&copy.peer), copy.peer, obstacle(copy)))
+            {
                 Some(reason) => count_waiting(&mut waiting, &reason, cid),
                 None => drop(self.unconfirmed.remove(&cid)),
             }
@@ -154,21 +136,29 @@ impl CommonPins {
     }
 }
 
+/// Why a peer has not confirmed its copies.
+fn obstacle(copy: &PeerCopy) -> String {
+    match copy.state {
+        CopyState::Checking => "is checking its copies of them".into(),
+        CopyState::Silent => "does not answer".into(),
+        CopyState::Refuses => "refuses to report its pins: configure it to trust this peer".into(),
+        _ if copy.is_shared => "uses the same IPFS daemon, and has not pinned them yet".into(),
+        _ if copy.said.error.is_empty() => "is fetching them".into(),
+        _ => format!("could not pin them: {}", copy.said.error),
+    }
+}
+
 /// Whether this peer can have blocks of a pin that the others need. An error of its daemon says nothing.
 async fn may_hold(connector: &dyn IpfsConnector, own: &Holding) -> Result<bool, String> {
-    match own.status {
+    match CopyState::of(own.status, &own.error) {
         // A client may have stored the blocks only here.
-        TrackerStatus::PINNED | TrackerStatus::PINNING | TrackerStatus::PIN_QUEUED => Ok(true),
-        TrackerStatus::CLUSTER_ERROR => Err(own.error.clone()),
-        _ if own.error.starts_with(DAMAGED) => Ok(true),
+        CopyState::Whole | CopyState::Fetching | CopyState::Retrying(_) | CopyState::Damaged(_) => Ok(true),
+        CopyState::Unknown(_) => Err(own.error.clone()),
         // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
-        TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED => {
-            connector.has_block(&own.cid).await.map_err(|error| {
-                let advice =
-                    if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };
-                format!("{error}{advice}")
-            })
-        }
+        CopyState::Failed(_) | CopyState::Dropped => connector.has_block(&own.cid).await.map_err(|error| {
+            let advice = if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };
+            format!("{error}{advice}")
+        }),
         _ => Ok(false),
     }
 }

@@ -5,7 +5,7 @@ use super::MainCluster;
 use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_core::allocate::facts::needed;
-use cluster_core::pinset::leaving::is_kept;
+use cluster_types::copies::Counting;
 use cluster_types::explain::explain;
 use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, Placement, TrackerStatus};
 
@@ -40,17 +40,17 @@ impl MainCluster {
         }
         let mut others = self.roster.present().await?;
         others.retain(|peer| status.peer_map.get(peer).is_some_and(|at| at.status == TrackerStatus::REMOTE));
-        let survey = self.planner.quick_survey(&mut others, &[cid]).await;
-        let kept = survey.of(&cid).filter(|(_, at)| is_kept(at.status, &at.error));
-        status.peer_map.extend(kept.map(|(peer, at)| (*peer, at.clone())));
+        let survey = self.census.quick_survey(&mut others, &[cid]).await;
+        let kept = survey.of(&cid).iter().filter(|copy| copy.state.is_kept());
+        status.peer_map.extend(kept.map(|copy| (copy.peer, copy.said.clone())));
         Ok(())
     }
 
     async fn summarize_shards(&self, shards: &[Pin]) -> Result<String, ClusterError> {
         let facts = self.roster.facts_of_present().await?;
         let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
-        let survey = self.planner.quick_survey(&mut facts.up().copied().collect(), &cids).await;
-        let copies = |shard: &Pin| facts.stores(survey.holders(&shard.cid));
+        let survey = self.census.quick_survey(&mut facts.up().copied().collect(), &cids).await;
+        let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Readable);
         let is_short = |shard: &&Pin| Placement::of(shard).is_some_and(|placement| copies(shard) < needed(&placement));
         let short: Vec<&Pin> = shards.iter().filter(is_short).collect();
         let Some(worst) = short.iter().min_by_key(|shard| copies(shard)) else {

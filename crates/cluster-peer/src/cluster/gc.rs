@@ -7,6 +7,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
+use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::{self, Replacements};
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, PinType, Placement, RepoGc, Timestamp, TrackerStatus};
@@ -165,12 +166,8 @@ impl MainCluster {
         let me = self.parts.rpc.me();
         let facts = self.roster.facts_of_present().await?;
         let mut holders = placed.values().flat_map(|at| facts.holders(at)).collect();
-        let survey = self.planner.quick_survey(&mut holders, &Vec::from_iter(placed.keys().copied())).await;
-        let is_confirmed = |cid: &Cid, at: &Placement| match at.is_everywhere() {
-            // Not all members answer, for example to a follower.
-            true => survey.is_pinned_at(cid, &me) && survey.of(cid).all(|(peer, _)| survey.is_pinned_at(cid, peer)),
-            false => !facts.is_short(at) && at.peers.iter().all(|peer| survey.is_pinned_at(cid, peer)),
-        };
+        let survey = self.census.quick_survey(&mut holders, &Vec::from_iter(placed.keys().copied())).await;
+        let is_confirmed = |cid: &Cid, at: &Placement| is_settled(at, survey.of(cid), me);
         Ok(placed.iter().filter(|(cid, at)| !is_confirmed(cid, at)).map(|(cid, _)| *cid).collect())
     }
 

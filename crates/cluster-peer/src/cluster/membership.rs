@@ -142,7 +142,7 @@ impl MainCluster {
             // The error text of the reference's Raft.
             return Err(ClusterError::Invalid("cannot remove ourselves from a 1-peer cluster".into()));
         }
-        let is_gone = !members.contains(&peer) && !self.planner.answers(&peer).await;
+        let is_gone = !members.contains(&peer) && !self.census.answers(&peer).await;
         // With crdt, this peer may not have received a ping of the other one yet.
         let is_member = members.contains(&peer) || !is_gone && !self.roster.has_left(&peer).await?;
         if is_member && self.drain_and_remove(peer).await? {
@@ -178,7 +178,7 @@ impl MainCluster {
     /// Asks a member to drain, and then to leave. If it runs a version that cannot do this, this peer does
     /// the work. Returns false if it has moved to another cluster, or does not answer.
     async fn drain_and_remove(&self, peer: PeerId) -> Result<bool, ClusterError> {
-        if !self.planner.answers(&peer).await {
+        if !self.census.answers(&peer).await {
             return Ok(false);
         }
         self.planner.check_removal(peer).await?;

@@ -45,10 +45,10 @@ mod verify;
 
 pub use config::ClusterConfig;
 
+use crate::census::Census;
 use crate::feed::Feed;
 use crate::follow::FollowedNames;
 use crate::health::Health;
-use crate::holders::Holders;
 use crate::pinlog::PinLog;
 use crate::placement::{Planner, Roster};
 use crate::sharding::Sharding;
@@ -114,6 +114,18 @@ pub struct Parts {
     pub tracer: Tracer,
 }
 
+impl Parts {
+    pub(crate) fn census(&self) -> Census {
+        Census {
+            rpc: self.rpc.clone(),
+            clock: Arc::clone(&self.clock),
+            state: self.consensus.state(),
+            monitor: Arc::clone(&self.monitor),
+            connector: Arc::clone(&self.connector),
+        }
+    }
+}
+
 /// The main component.
 pub struct MainCluster {
     config: ClusterConfig,
@@ -131,6 +143,7 @@ pub struct MainCluster {
     failed: watch::Sender<Option<String>>,
     roster: Arc<Roster>,
     planner: Arc<Planner>,
+    census: Census,
     pin_log: PinLog,
     health: Health,
     followed: Arc<FollowedNames>,
@@ -180,6 +193,7 @@ impl MainCluster {
         let sharding = Arc::new(Sharding::new(&parts, Arc::clone(&roster)));
         let ledger = parts.sizes.ledger();
         Self {
+            census: parts.census(),
             pin_log: PinLog::new(&config, &parts),
             health: Health::new(
                 &config,
@@ -232,16 +246,6 @@ impl MainCluster {
             connector: Arc::clone(&self.parts.connector),
             monitor: Arc::clone(&self.parts.monitor),
             backups,
-        }
-    }
-
-    fn holders(&self) -> Holders {
-        Holders {
-            rpc: self.parts.rpc.clone(),
-            clock: Arc::clone(&self.parts.clock),
-            state: Arc::clone(&self.state),
-            monitor: Arc::clone(&self.parts.monitor),
-            connector: Arc::clone(&self.parts.connector),
         }
     }
 

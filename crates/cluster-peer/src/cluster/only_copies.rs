@@ -2,6 +2,7 @@
 
 use super::MainCluster;
 use cluster_component::errors::ClusterError;
+use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::TryStreamExt;
@@ -17,7 +18,7 @@ impl MainCluster {
             return Ok(0);
         }
         let mut facts = self.roster.facts_of_present().await?;
-        let mut others = self.planner.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
+        let mut others = self.census.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
         facts.members.retain(|member, _| others.contains(member));
         let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
         for other in others.clone() {
@@ -28,8 +29,8 @@ impl MainCluster {
             let mut pages = Arc::clone(&self.planner).lacking_at(other);
             while let Some(page) = pages.try_next().await? {
                 let cids: Vec<Cid> = page.iter().filter(is_counted_here).map(|pin| pin.cid).collect();
-                let survey = self.planner.survey(&mut others, &cids).await;
-                count += cids.iter().filter(|cid| survey.holders(cid).next().is_none()).count() as u64;
+                let survey = self.census.survey(&mut others, &cids).await;
+                count += cids.iter().filter(|cid| survey.count(cid, Counting::Readable) == 0).count() as u64;
             }
         }
         Ok(count)

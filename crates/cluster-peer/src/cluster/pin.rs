@@ -9,8 +9,9 @@ use cluster_component::errors::ClusterError;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
+use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinType, Purpose, Requests, Timestamp, TrackerStatus};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinType, Purpose, Requests, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -106,9 +107,9 @@ impl MainCluster {
     /// This CID, or if no peer has all of its content yet, the version that it was to replace.
     pub(super) async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
         let Some(earlier) = self.stored_pin(cid).await?.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
-        let may_hold = TrackerStatus::PINNED | TrackerStatus::CLUSTER_ERROR;
-        let statuses = self.status(&cid).await?.peer_map;
-        Ok(if statuses.values().any(|at| at.status.intersects(may_hold)) { cid } else { earlier })
+        let may_hold =
+            |copy: &PeerCopy| copy.state.counts(Counting::Readable) || matches!(copy.state, CopyState::Unknown(_));
+        Ok(if PeerCopy::all(&self.status(&cid).await?).iter().any(may_hold) { cid } else { earlier })
     }
 
     /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.

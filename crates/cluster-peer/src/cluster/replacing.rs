@@ -4,7 +4,7 @@
 
 use super::MainCluster;
 use crate::backoff::backoff_after;
-use crate::holders::AskPeer;
+use crate::census::{Question, holders_of};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -15,10 +15,10 @@ use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
-use cluster_types::{Cid, DrainProgress, DrainState, PeerId, Pin, TrackerStatus, Waiting};
+use cluster_types::{DrainProgress, DrainState, PeerId, Pin, TrackerStatus, Waiting};
 use futures::StreamExt;
 use parking_lot::MutexGuard;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,31 +89,22 @@ impl MainCluster {
 
     /// Allocates the pins of a peer to others, too, and asks whether those have them. Returns what is left.
     async fn replace(&self, peer: PeerId) -> Result<Vec<Waiting>, ClusterError> {
-        let ask = self.holders().confirm();
         let mut waiting = Vec::new();
         let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
             let extended = self.planner.duplicate(peer, page?, &mut waiting).await?;
             for pins in extended.chunks(PINS_AT_ONCE) {
-                self.count_unconfirmed(pins, &ask, &mut waiting).await;
+                self.count_unconfirmed(pins, &mut waiting).await;
             }
         }
         self.count_common(peer, &mut waiting).await?;
         Ok(waiting)
     }
 
-    async fn count_unconfirmed(&self, pins: &[Pin], ask: &AskPeer, waiting: &mut Vec<Waiting>) {
-        let holders: BTreeSet<PeerId> = pins.iter().flat_map(|pin| pin.allocations.iter().copied()).collect();
-        let mut reports = BTreeMap::new();
-        for holder in holders {
-            let theirs = pins.iter().filter(|pin| pin.allocations.contains(&holder)).map(|pin| pin.cid);
-            let cids: Vec<Cid> = theirs.collect();
-            for (cid, report) in cids.iter().zip(ask(holder, cids.clone()).await) {
-                reports.entry(*cid).or_insert_with(Vec::new).push((holder, report));
-            }
-        }
+    async fn count_unconfirmed(&self, pins: &[Pin], waiting: &mut Vec<Waiting>) {
+        let tally = self.census.take(Question::Confirm(0), holders_of(pins)).await;
         for pin in pins {
-            if let Err(needed) = may_leave(pin, reports.remove(&pin.cid).unwrap_or_default()) {
+            if let Err(needed) = may_leave(pin, tally.of(&pin.cid)) {
                 count_waiting(waiting, &needed.to_string(), pin.cid);
             }
         }

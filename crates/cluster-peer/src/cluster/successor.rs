@@ -12,6 +12,7 @@ use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::replaced::{self, Replacements};
 use cluster_core::pinset::{follow, requests};
+use cluster_types::copies::Counting;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::sync::Arc;
 
@@ -98,8 +99,8 @@ impl MainCluster {
 
     /// Those of these CIDs of which no peer that answers has a complete copy.
     pub(super) async fn without_copy(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
-        let survey = self.planner.quick_survey(&mut self.roster.present().await?, &cids).await;
-        cids.retain(|cid| survey.holders(cid).next().is_none());
+        let survey = self.census.quick_survey(&mut self.roster.present().await?, &cids).await;
+        cids.retain(|cid| survey.count(cid, Counting::Readable) == 0);
         Ok(cids)
     }
 

@@ -5,7 +5,7 @@
 //! reads the feed.
 
 use super::{Feed, RETRIED_AFTER};
-use crate::holders::ask_status_by_rpc;
+use crate::census::{Question, Tally};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster, Target};
@@ -13,11 +13,9 @@ use cluster_component::tasks::blocking;
 use cluster_component::worker::WorkerRecord;
 use cluster_core::feed::copies::Watch;
 use cluster_core::feed::keys::{CHECKED, WATCHED, number_in};
-use cluster_core::pinset::leaving::Report;
 use cluster_types::event::EventKind;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, PinType, TrackerStatus};
-use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -39,9 +37,6 @@ const PAUSE_PER_PIN: Duration = Duration::from_millis(5);
 
 /// How often the members are asked for failed pins, and how long they can take for an answer.
 const SWEPT_EVERY: Duration = Duration::from_secs(10);
-
-/// What the holders have reported about each pin.
-type Reports = BTreeMap<Cid, Vec<(PeerId, Report)>>;
 
 /// What the readers of the feed want to have checked.
 #[derive(Debug, Default)]
@@ -267,13 +262,13 @@ impl Checks {
         Ok(pins)
     }
 
-    fn record(&mut self, pins: Vec<Pin>, mut reports: Reports, mut batch: Batch) -> Result<(), ClusterError> {
+    fn record(&mut self, pins: Vec<Pin>, reports: Tally, mut batch: Batch) -> Result<(), ClusterError> {
         let mut entries = Vec::new();
         for pin in pins {
             // If the pin changed meanwhile, the reports are outdated, and it stays due.
             if self.feed.state.get(&pin.cid)?.as_ref() == Some(&pin) {
                 let mut watch = self.stored(&pin.cid)?.unwrap_or_default();
-                entries.extend(watch.update(&pin, &reports.remove(&pin.cid).unwrap_or_default()));
+                entries.extend(watch.update(&pin, reports.of(&pin.cid)));
                 self.keep(pin.cid, Some(watch), &mut batch)?;
             }
         }
@@ -298,21 +293,11 @@ impl Checks {
     }
 
     /// The reports of the present peers that should hold each pin. A follower asks only itself.
-    async fn ask(&self, pins: &[Pin]) -> Result<Reports, ClusterError> {
+    async fn ask(&self, pins: &[Pin]) -> Result<Tally, ClusterError> {
         let (feed, mut peers) = (&self.feed, self.feed.roster.present().await?);
         peers.retain(|peer| !feed.is_follower || *peer == feed.rpc.me());
-        let ask = &ask_status_by_rpc(feed.rpc.clone(), Arc::clone(&feed.clock));
-        let answers = join_all(peers.into_iter().map(|peer| async move {
-            let cids: Vec<Cid> = pins.iter().filter(|pin| !pin.is_remote_to(&peer)).map(|pin| pin.cid).collect();
-            (peer, ask(peer, cids.clone()).await, cids)
-        }));
-        let mut reports = BTreeMap::<_, Vec<_>>::new();
-        for (peer, answers, cids) in answers.await {
-            cids.into_iter()
-                .zip(answers)
-                .for_each(|(cid, report)| reports.entry(cid).or_default().push((peer, report)));
-        }
-        Ok(reports)
+        let pins_of = |peer| (peer, pins.iter().filter(|pin| !pin.is_remote_to(&peer)).map(|pin| pin.cid).collect());
+        Ok(feed.census.take(Question::Status, peers.into_iter().map(pins_of).collect()).await)
     }
 }
 

@@ -7,6 +7,7 @@ mod members;
 mod reader;
 mod trash;
 
+use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};
 use crate::placement::Roster;
 use crate::usage::Ledger;
@@ -49,6 +50,7 @@ pub(crate) struct Feed {
     is_follower: bool,
     ping_interval: Duration,
     rpc: Rpc,
+    census: Census,
     roster: Arc<Roster>,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
@@ -75,6 +77,7 @@ impl Feed {
             is_follower: config.follower_mode,
             ping_interval: config.monitor_ping_interval.get(),
             rpc: parts.rpc.clone(),
+            census: parts.census(),
             roster,
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),

@@ -6,6 +6,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_core::allocate::facts::{Facts, needed};
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::health::{BelowMinimum, Copying};
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, Placement, Timestamp, TrackerStatus, Waiting};
@@ -95,8 +96,8 @@ impl Health {
                 examined.push(pin.cid);
             }
         }
-        let own = self.planner.survey(&mut [self.rpc.me()].into(), &examined).await;
-        below.bytes += examined.iter().map(|cid| own.bytes(cid)).sum::<u64>();
+        let own = self.census.survey(&mut [self.rpc.me()].into(), &examined).await;
+        below.bytes += examined.iter().map(|cid| copies::bytes(own.of(cid))).sum::<u64>();
         Ok(())
     }
 
@@ -127,13 +128,14 @@ impl Health {
             }
             // Former holders keep their copies until the new ones are complete, as during a drain.
             let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
-            let survey = self.planner.quick_survey(&mut answering, &cids).await;
+            let survey = self.census.quick_survey(&mut answering, &cids).await;
             for mut it in incomplete {
-                it.is_new &= !survey.is_kept_damaged(&it.pin.cid);
+                let surveyed = survey.of(&it.pin.cid);
+                it.is_new &= surveyed.iter().all(|copy| copy.state != CopyState::KeptDamaged);
                 if it.is_new && it.is_arriving {
                     continue;
                 }
-                let found = facts.stores(survey.holders(&it.pin.cid).chain(&it.holders));
+                let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
                 copies.count_missing(&it, found);
             }
         }
@@ -170,7 +172,7 @@ impl Copies {
 struct Incomplete {
     pin: Pin,
     /// The allocated peers that are up, and hold it.
-    holders: Vec<PeerId>,
+    holders: Vec<PeerCopy>,
     /// The copies that it would have if all peers that are up held it.
     possible: usize,
     needed: usize,
@@ -186,13 +188,18 @@ impl Incomplete {
         let placement = Placement::of(&pin)?;
         let (possible, needed, mut holders) = (facts.copies(&placement), needed(&placement), facts.holders(&placement));
         holders.retain(|peer| item.peer_map.get(peer).is_none_or(|at| !at.status.intersects(FAILED | ON_ITS_WAY)));
+        let copy_at = |peer: PeerId| {
+            let said = PinInfoShort { ipfs_peer_id: facts.of(&peer).daemon, ..PinInfoShort::default() };
+            PeerCopy { said, ..PeerCopy::new(peer, CopyState::Whole) }
+        };
+        let holders = Vec::from_iter(holders.into_iter().map(copy_at));
         // The attempt that is under way is counted, too.
         let has_failed = item.peer_map.values().any(|at| at.status.intersects(FAILED) || at.attempt_count > 1);
         let age = now.saturating_since(pin.timestamp);
         let is_new = !has_failed && age < NEW_FOR;
         let is_arriving = item.peer_map.values().any(|at| at.progress.is_some_and(|got| got.blocks + got.bytes > 0));
         let is_getting = is_new && (age < BEGUN_WITHIN || !holders.is_empty());
-        (facts.stores(&holders) < needed && !is_getting).then_some(Self {
+        (copies::count(&holders, Counting::Readable) < needed && !is_getting).then_some(Self {
             pin,
             holders,
             possible,

@@ -6,6 +6,7 @@ mod copies;
 mod evidence;
 mod problems;
 
+use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};
 use crate::follow::FollowedNames;
 use crate::placement::{Planner, Roster};
@@ -39,6 +40,7 @@ pub(crate) struct Health {
     is_repinning_disabled: bool,
     is_follower: bool,
     rpc: Rpc,
+    census: Census,
     roster: Arc<Roster>,
     planner: Arc<Planner>,
     followed: Arc<FollowedNames>,
@@ -73,6 +75,7 @@ impl Health {
             is_repinning_disabled: config.disable_repinning,
             is_follower: config.follower_mode,
             rpc: parts.rpc.clone(),
+            census: parts.census(),
             roster,
             planner,
             followed,

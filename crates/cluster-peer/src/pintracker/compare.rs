@@ -9,7 +9,7 @@ use cluster_component::errors::{ConnectorError, StateError, TrackerError};
 use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, Event, is_news, stands_as};
 use cluster_core::tracker::row::Row;
-use cluster_types::integrity::DAMAGED;
+use cluster_types::copies::CopyState;
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Pin, PinInfo, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -135,7 +135,7 @@ impl TrackerShell {
         let mut infos = self.listed(again, TrackerStatus::UNDEFINED)?;
         // The answer lists what was queued. In all other lists, these pins stay errors until the retry makes progress.
         for short in infos.iter_mut().map(|info| &mut info.status) {
-            if short.status == TrackerStatus::PIN_ERROR && !short.error.starts_with(DAMAGED) {
+            if matches!(CopyState::of(short.status, &short.error), CopyState::Failed(_)) {
                 (short.status, short.error, short.retry_at) = (TrackerStatus::PIN_QUEUED, String::new(), None);
             }
         }

@@ -6,7 +6,7 @@
 
 use super::shell::TrackerShell;
 use cluster_component::ports::in_time;
-use cluster_core::pinset::leaving::is_kept;
+use cluster_types::copies::CopyState;
 use cluster_types::integrity::{ConfirmRequest, Confirmation};
 use cluster_types::{Cid, Holding, PeerId, TrackerStatus};
 use futures::FutureExt;
@@ -157,7 +157,8 @@ impl TrackerShell {
         let (asker, clock) =
             (|cid: &Cid| (request.by, request.occasion, versions.get(cid).copied()), &*self.parts.clock);
         // A copy that is only kept confirms nothing, but the peer that asks may be fetching from it.
-        let is_stored = |copy: &&Holding| copy.status == TrackerStatus::PINNED || is_kept(copy.status, &copy.error);
+        let is_stored =
+            |copy: &&Holding| copy.status == TrackerStatus::PINNED || CopyState::of(copy.status, &copy.error).is_kept();
         let pinned = copies.iter().filter(is_stored).map(|copy| copy.cid);
         let begun: Vec<Cid> = pinned.filter(|cid| self.checks.request(*cid, asker(cid), clock.now().mono)).collect();
         let mut ended = self.checks.ended.subscribe();

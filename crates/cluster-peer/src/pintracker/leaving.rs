@@ -6,7 +6,7 @@
 
 use super::shell::TrackerShell;
 use crate::backoff::backoff_after;
-use crate::holders::AskPeer;
+use crate::census::{AskPeer, Asked, Tally, holders_of};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, TrackerError};
@@ -14,16 +14,16 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
-use cluster_core::pinset::leaving::{KEPT, Release, Report, StillNeeded, may_leave, release};
+use cluster_core::pinset::leaving::{Release, is_worth_checking, release};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
+use cluster_types::copies::{CopyState, PeerCopy};
 use cluster_types::drain::count_waiting;
-use cluster_types::integrity::KEPT_DAMAGED;
+use cluster_types::integrity::{KEPT, KEPT_DAMAGED};
 use cluster_types::store::{DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, Surplus, Timestamp, TrackerStatus};
-use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,9 +45,6 @@ const UNPINNED_CHECK: Duration = Duration::from_millis(100);
 
 /// The maximum number of pins whose progress at other peers is remembered.
 const FETCHED_MAX: usize = 10_000;
-
-/// How many peers are asked at the same time.
-const PEERS_AT_ONCE: usize = 16;
 
 /// How long a confirmation is valid. After that, the other peer may have dropped its copy, too.
 const CONFIRMED_FOR: Duration = Duration::from_secs(60);
@@ -140,8 +137,7 @@ impl TrackerShell {
 
     /// Asks at once whether enough other peers hold a pin that belongs to them.
     pub(super) async fn is_held_by_others(&self, pin: &Pin) -> bool {
-        let reports = self.ask_all(std::slice::from_ref(pin)).await;
-        reports.into_iter().all(|reports| release(pin, reports).is_ok())
+        release(pin, self.ask_all(std::slice::from_ref(pin)).await.of(&pin.cid)).is_ok()
     }
 
     /// Why a pin stays here, as far as it is known.
@@ -176,11 +172,11 @@ impl TrackerShell {
             let mut pins: Vec<Pin> =
                 blocking(|| rows.filter_map(|(cid, _)| self.state.get(&cid).transpose()).collect::<Result<_, _>>())?;
             pins.retain(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere());
-            let reports = self.ask_all(&pins).await;
+            let tally = self.ask_all(&pins).await;
             let now = self.now();
             let mut events = Vec::with_capacity(pins.len());
-            for (pin, reports) in pins.into_iter().zip(reports) {
-                match release(&pin, reports) {
+            for pin in pins {
+                match release(&pin, tally.of(&pin.cid)) {
                     Ok(release) => {
                         round.confirmed += 1;
                         self.confirmations.fetched().remove(&pin.cid);
@@ -191,7 +187,7 @@ impl TrackerShell {
                     }
                     Err(still_needed) => {
                         round.kept += 1;
-                        self.note_fetched(pin.cid, &still_needed);
+                        self.note_fetched(pin.cid, still_needed.fetched());
                         events.push(Event::Kept(pin.cid, still_needed.to_string()));
                     }
                 }
@@ -206,17 +202,13 @@ impl TrackerShell {
         }
     }
 
-    /// Records how much of the content the other peers have fetched. The smallest amount counts.
-    fn note_fetched(&self, cid: Cid, still_needed: &StillNeeded) {
-        let fetched = still_needed.others.iter().map(|(_, report)| match report {
-            Report::Lacks { fetched, .. } => *fetched,
-            _ => 0,
-        });
+    /// Records how much of the content the other peers have fetched.
+    fn note_fetched(&self, cid: Cid, fetched: u64) {
         let mut known = self.confirmations.fetched();
         if known.len() >= FETCHED_MAX {
             known.clear(); // It is only for the estimate.
         }
-        if let Some(fetched) = fetched.min().filter(|fetched| *fetched > 0) {
+        if fetched > 0 {
             known.insert(cid, fetched);
         }
     }
@@ -249,41 +241,24 @@ impl TrackerShell {
         }
     }
 
-    /// Returns what the allocated peers report about each pin. They check their copies only when enough of them have
-    /// one: a pin can wait for days for the last of them.
-    async fn ask_all(&self, pins: &[Pin]) -> Vec<Vec<(PeerId, Report)>> {
-        let mut reports = self.ask_holders(&self.parts.statuses, &pins.iter().collect::<Vec<_>>()).await;
-        let (held, unchecked): (Vec<&Pin>, Vec<_>) =
-            pins.iter().zip(&mut reports).filter(|(pin, reports)| may_leave(pin, reports.to_vec()).is_ok()).unzip();
-        for (unchecked, checked) in unchecked.into_iter().zip(self.ask_holders(&self.parts.others, &held).await) {
-            *unchecked = checked;
-        }
-        reports
+    /// Asks the allocated peers about each pin, and to check their copies if enough have one.
+    async fn ask_all(&self, pins: &[Pin]) -> Tally {
+        let mut tally = self.ask_holders(&self.parts.statuses, holders_of(pins)).await;
+        let held = holders_of(pins.iter().filter(|pin| is_worth_checking(pin, tally.of(&pin.cid))));
+        tally.update(self.ask_holders(&self.parts.others, held).await);
+        tally
     }
 
-    async fn ask_holders(&self, ask_peer: &AskPeer, pins: &[&Pin]) -> Vec<Vec<(PeerId, Report)>> {
-        let mut items: BTreeMap<PeerId, Vec<Cid>> = BTreeMap::new();
-        for pin in pins {
-            let peers: BTreeSet<PeerId> = pin.allocations.iter().copied().collect();
-            peers.into_iter().for_each(|peer| items.entry(peer).or_default().push(pin.cid));
-        }
-        let ask = |(peer, cids): (PeerId, Vec<Cid>)| async move {
+    async fn ask_holders(&self, ask_peer: &AskPeer, asked: Asked) -> Tally {
+        let ask = |peer: PeerId, cids: Vec<Cid>| async move {
             if self.confirmations.is_silent(&peer, self.now()) {
-                return (peer, BTreeMap::new());
+                return vec![PeerCopy::new(peer, CopyState::Silent); cids.len()];
             }
-            let reports = ask_peer(peer, cids.clone()).await;
-            let is_silent = !reports.is_empty() && reports.iter().all(|report| *report == Report::Silent);
-            self.confirmations.note(peer, is_silent, self.now());
-            (peer, cids.into_iter().zip(reports).collect::<BTreeMap<Cid, Report>>())
+            let copies = ask_peer(peer, cids).await;
+            self.confirmations.note(peer, copies.iter().all(|copy| copy.state == CopyState::Silent), self.now());
+            copies
         };
-        let asked: Vec<_> = items.into_iter().map(ask).collect();
-        let mut reports: BTreeMap<PeerId, BTreeMap<Cid, Report>> =
-            futures::stream::iter(asked).buffer_unordered(PEERS_AT_ONCE).collect().await;
-        let mut of = |peer: &PeerId, cid: &Cid| {
-            let report = reports.get_mut(peer).and_then(|reports| reports.remove(cid));
-            (*peer, report.unwrap_or(Report::Silent))
-        };
-        pins.iter().map(|pin| pin.allocations.iter().map(|peer| of(peer, &pin.cid)).collect()).collect()
+        Tally::take(asked, ask).await
     }
 
     /// Counts the CIDs that wait to be unpinned here although others should hold them, and what they wait for.

@@ -31,7 +31,6 @@ pub mod shell;
 pub mod stateless;
 mod verifying;
 
-pub use crate::holders::{AskPeer, Holders, ask_status_by_rpc};
 pub use config::{MapTrackerConfig, StatelessConfig};
 pub use maptracker::maptracker;
 pub use shell::{Parts, TrackerComponent};

@@ -16,7 +16,7 @@ use super::rows::Rows;
 use super::scrub::Scrub;
 use super::share::OwnShare;
 use super::verifying::VERIFIED_AT_ONCE;
-use crate::holders::AskPeer;
+use crate::census::AskPeer;
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;

@@ -2,7 +2,7 @@
 //! a partition has a majority, and any two majorities have a member in common.
 
 use super::Planner;
-use super::survey::CALL_TIMEOUT;
+use crate::census::CALL_TIMEOUT;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
@@ -14,7 +14,7 @@ impl Planner {
     /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
     /// called.
     pub(super) async fn hears_majority(&self) -> Result<bool, ClusterError> {
-        self.has_majority(|peer| async move { self.answers(&peer).await }).await
+        self.has_majority(|peer| async move { self.census.answers(&peer).await }).await
     }
 
     /// Whether more than half of the members are present and agree. Returns as soon as enough have.

@@ -1,11 +1,12 @@
 //! Carries out the decisions about where copies go (`cluster_core::allocate::plan`).
 //!
 //! [`Roster`] knows the members, and gives the facts that the planner and the health report share. [`Planner`] is the
-//! worker: `choice` finds the peers that can take a pin, `survey` asks them for their copies, `pass` plans and logs the
+//! worker: `choice` finds the peers that can take a pin, `lacking` lists what one does not have yet, `pass` plans and logs the
 //! moves of many pins, `repair` decides when to do that, and `rebalance` and `removal` do it on request. `majority`
 //! asks whether this peer can act by itself.
 
 mod choice;
+mod lacking;
 mod majority;
 mod pass;
 mod ping;
@@ -13,13 +14,13 @@ mod rebalance;
 mod removal;
 mod repair;
 mod roster;
-mod survey;
 
 pub(crate) use choice::Choice;
 pub(crate) use ping::Notes;
 pub(crate) use removal::Obstacles;
 pub(crate) use roster::{Roster, stored_members};
 
+use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::PageStream;
 use cluster_component::component::{Consensus, PeerMonitor, PinAllocator, StateRead, WantedPlacement};
@@ -38,6 +39,7 @@ pub(crate) struct Planner {
     config: ClusterConfig,
     roster: Arc<Roster>,
     rpc: Rpc,
+    census: Census,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     monitor: Arc<dyn PeerMonitor>,
@@ -60,6 +62,7 @@ impl Planner {
             roster,
             // Peers that do not answer lose their pins, so each gets the whole timeout.
             rpc: parts.rpc.patient(),
+            census: parts.census(),
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             monitor: Arc::clone(&parts.monitor),

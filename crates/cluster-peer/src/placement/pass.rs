@@ -1,6 +1,5 @@
 //! Plans and logs the moves of many pins, from the facts of one moment.
 
-use super::survey::Survey;
 use super::{Choice, Planner};
 use cluster_component::component::{Basis, Decision, Verdict};
 use cluster_component::errors::ClusterError;
@@ -8,7 +7,8 @@ use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, Fate, Reach};
 use cluster_core::allocate::plan::{Case, Goal, Held, Plan, plan};
 use cluster_core::allocate::room::Room;
-use cluster_types::{Cid, Edit, PeerId, Pin, PinInfoShort, TrackerStatus};
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
+use cluster_types::{Cid, Edit, PeerId, Pin, PinInfoShort};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this many attempts, a peer counts as failing for a pin.
@@ -42,14 +42,14 @@ impl<'a> Pass<'a> {
     /// Asks the peers about these pins, and plans them.
     pub(super) async fn plans(&mut self, pins: Vec<Pin>, goal: Goal) -> Result<Vec<(Pin, Plan)>, ClusterError> {
         let cids: Vec<Cid> = pins.iter().map(|pin| pin.cid).collect();
-        let survey = self.planner.survey(&mut self.answering, &cids).await;
+        let survey = self.planner.census.survey(&mut self.answering, &cids).await;
         let mut plans = Vec::with_capacity(pins.len());
         for pin in pins {
-            if self.needs_source && survey.holders(&pin.cid).next().is_none() {
+            if self.needs_source && survey.count(&pin.cid, Counting::Readable) == 0 {
                 continue;
             }
-            let bytes = survey.bytes(&pin.cid);
-            let plan = self.plan(&pin, goal, bytes, &self.copies(&survey, &pin.cid))?;
+            let bytes = copies::bytes(survey.of(&pin.cid));
+            let plan = self.plan(&pin, goal, bytes, &self.held(survey.of(&pin.cid)))?;
             self.room.assign(&pin.allocations, &plan.allocations, bytes);
             plans.push((pin, plan));
         }
@@ -63,12 +63,15 @@ impl<'a> Pass<'a> {
     }
 
     /// The errors of a peer that has just started do not count, unless a draining peer waits for the copy.
-    fn copies(&self, survey: &Survey, cid: &Cid) -> BTreeMap<PeerId, Held> {
-        let is_awaited = survey.holders(cid).any(|peer| self.choice.facts.of(peer).fate == Fate::Drains);
-        let counts = |peer: &PeerId| is_awaited || self.planner.roster.is_steady(peer);
-        let failing = survey.of(cid).filter(|(peer, at)| keeps_failing(at) && counts(peer));
-        let failing = failing.map(|(peer, _)| (*peer, Held::Failing));
-        failing.chain(survey.holders(cid).map(|peer| (*peer, Held::Complete))).collect()
+    fn held(&self, copies: &[PeerCopy]) -> BTreeMap<PeerId, Held> {
+        let is_complete = |copy: &PeerCopy| copy.state.counts(Counting::Readable);
+        let is_awaited =
+            copies.iter().any(|copy| is_complete(copy) && self.choice.facts.of(&copy.peer).fate == Fate::Drains);
+        let held = |copy: &PeerCopy| {
+            let is_failing = keeps_failing(&copy.said) && (is_awaited || self.planner.roster.is_steady(&copy.peer));
+            is_complete(copy).then_some(Held::Complete).or(is_failing.then_some(Held::Failing))
+        };
+        copies.iter().filter_map(|copy| Some((copy.peer, held(copy)?))).collect()
     }
 
     /// Peers that did not answer are used only if the pin cannot do without them.
@@ -88,8 +91,11 @@ impl<'a> Pass<'a> {
 
 /// Whether a pin has failed several times at a peer, and is not making progress now.
 pub(super) fn keeps_failing(at: &PinInfoShort) -> bool {
-    let has_failed = at.status == TrackerStatus::PIN_ERROR
-        || at.is_retrying() && at.progress.is_none_or(|progress| progress.bytes == 0);
+    let has_failed = match CopyState::of(at.status, &at.error) {
+        CopyState::Failed(_) | CopyState::Damaged(_) => true,
+        CopyState::Retrying(_) => at.progress.is_none_or(|progress| progress.bytes == 0),
+        _ => false,
+    };
     has_failed && at.attempt_count >= FAILING_FROM
 }
 
@@ -99,7 +105,7 @@ impl Planner {
         let mut silent = self.roster.missing().await?;
         let placed: BTreeSet<PeerId> = self.state.placements()?.into_keys().flat_map(|at| at.peers).collect();
         silent.retain(|peer| placed.contains(peer));
-        for peer in self.answering(silent).await {
+        for peer in self.census.answering(silent).await {
             facts.members.entry(peer).or_default().reach = Reach::Up;
         }
         Ok(facts)

@@ -3,11 +3,13 @@
 
 use super::Planner;
 use super::pass::Pass;
+use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_core::allocate::plan::{Goal, Plan};
+use cluster_types::copies::Counting;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder, Rebalanced};
 use cluster_types::{Cid, GlobalPinInfo, PeerId};
 use futures::StreamExt;
@@ -147,8 +149,9 @@ impl Planner {
         let (begun, new) = (self.clock.now().mono, planned.new_holders());
         while self.clock.now().mono < begun + COPY_MAX {
             sleep(&*self.clock, ASKED_EVERY).await;
-            let survey = self.survey(&mut new.clone(), &[planned.cid]).await;
-            if survey.holders(&planned.cid).count() == new.len() || pin_at(&planned.after)?.is_none() {
+            let survey = self.census.take(Question::Details, all_of(&new, &[planned.cid])).await;
+            let has_arrived = survey.of(&planned.cid).iter().all(|copy| copy.state.counts(Counting::Readable));
+            if has_arrived || pin_at(&planned.after)?.is_none() {
                 return Ok(true);
             }
         }

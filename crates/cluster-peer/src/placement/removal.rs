@@ -106,7 +106,7 @@ impl Planner {
             others.allocations.retain(|holder| *holder != peer);
             let facts = &pass.choice.facts;
             let stays = |holder: &&PeerId| facts.of(holder).is_usable();
-            let needed = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
+            let needed = cluster_types::copies::needed(pin.options.replication_factor_min);
             if facts.stores(others.allocations.iter().filter(stays)) >= needed {
                 ready.push(others);
             } else {

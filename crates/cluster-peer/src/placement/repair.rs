@@ -4,8 +4,8 @@
 //! Which peer moves a pin is decided without communication: it is the member whose ID is closest to the CID.
 
 use super::pass::{Pass, keeps_failing};
-use super::survey::CALL_TIMEOUT;
 use super::{Planner, is_unplaced};
+use crate::census::CALL_TIMEOUT;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::WantedPlacement;

@@ -1,10 +1,10 @@
 //! Runs the contract suite on every informer, and tests their weights.
 
+use crate::answers::answering;
 use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinTracker};
 use cluster_component::ports::{Clock, Entropy, PubSub};
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_component::trace::Tracer;
-use cluster_core::pinset::leaving::Report;
 use cluster_datastore::MemoryStore;
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
 use cluster_peer::cluster::{self, ClusterConfig, MainCluster};
@@ -17,6 +17,7 @@ use cluster_peer::pintracker::{self, StatelessConfig, stateless};
 use cluster_peer::state::dsstate::DsState;
 use cluster_peer::usage::{self, Sizes};
 use cluster_testkit::{Chance, FakeConnector, FakeConsensus, ManualClock, Net, TokioSpawn, contract};
+use cluster_types::copies::CopyState;
 use cluster_types::{IpfsId, IpfsPinStatus, PeerId, Pin, PinOptions, RepoStat};
 use futures::poll;
 use std::pin::pin;
@@ -50,8 +51,8 @@ impl World {
             store: Arc::new(MemoryStore::new()),
             consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),
-            others: Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
-            statuses: Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
+            others: answering(CopyState::Confirmed),
+            statuses: answering(CopyState::Confirmed),
             quota: None,
             scrub_interval: std::time::Duration::ZERO,
             metrics: Arc::default(),

@@ -3,6 +3,7 @@
 
 mod adds;
 mod allocators;
+mod answers;
 mod calls;
 mod example_informer;
 mod informers;

@@ -4,23 +4,23 @@ mod faults;
 mod integrity;
 mod searches;
 
+use crate::answers::answering;
 use bytes::Bytes;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, PinsetChange, State};
 use cluster_component::errors::{ConnectorError, TrackerError};
 use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
-use cluster_core::pinset::leaving::Report;
 use cluster_core::pinset::share::Reach;
 use cluster_core::tracker::machine::read;
 use cluster_datastore::MemoryStore;
-use cluster_peer::pintracker::{
-    AskPeer, MapTrackerConfig, Parts, StatelessConfig, TrackerComponent, maptracker, stateless,
-};
+use cluster_peer::census::AskPeer;
+use cluster_peer::pintracker::{MapTrackerConfig, Parts, StatelessConfig, TrackerComponent, maptracker, stateless};
 use cluster_peer::state::dsstate::DsState;
 use cluster_testkit::contract::tracker::Subject;
 use cluster_testkit::contract::{self, cid, pin};
 use cluster_testkit::{FakeConnector, FakeConsensus, ManualClock, TokioSpawn, eventually, until_idle};
+use cluster_types::copies::CopyState;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, IpfsId, IpfsPinStatus, PeerId, Pin, TrackerStatus};
 use futures::future::BoxFuture;
@@ -56,7 +56,7 @@ impl World {
             daemon: Arc::new(FakeConnector::default()),
             consensus: Arc::new(FakeConsensus::new(me, Arc::new(DsState::empty(MemoryStore::volatile())))),
             clock: Arc::new(ManualClock::default()),
-            others: Arc::new(|_, cids| std::future::ready(vec![Report::Holds; cids.len()]).boxed()),
+            others: answering(CopyState::Confirmed),
         }
     }
 
@@ -471,8 +471,7 @@ async fn work_that_is_cancelled_before_it_starts_does_not_start() {
 async fn a_pin_reallocated_before_it_is_pinned_is_pinned_here_until_others_hold_it() {
     for others_hold_it in [false, true] {
         let mut world = World::new();
-        let report = if others_hold_it { Report::Holds } else { Report::Silent };
-        world.others = Arc::new(move |_, cids| std::future::ready(vec![report.clone(); cids.len()]).boxed());
+        world.others = answering(if others_hold_it { CopyState::Confirmed } else { CopyState::Silent });
         world.daemon.hold(cid(1));
         let (tracker, tasks) = world.start(on_disk).await;
         world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
@@ -496,7 +495,7 @@ async fn a_pin_reallocated_before_it_is_pinned_is_pinned_here_until_others_hold_
 async fn a_pin_allocated_here_again_is_not_unpinned_before_the_tracker_is_notified() {
     let (mut world, state) = (World::new(), Arc::new(DsState::empty(MemoryStore::volatile())));
     world.consensus = Arc::new(FakeConsensus::new(world.me, Arc::clone(&state)));
-    world.others = Arc::new(|_, cids| std::future::ready(vec![Report::Silent; cids.len()]).boxed());
+    world.others = answering(CopyState::Silent);
     let (tracker, tasks) = world.start(on_disk).await;
     world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
     eventually("it is held", || world.daemon.holds(&cid(1)).is_some()).await;

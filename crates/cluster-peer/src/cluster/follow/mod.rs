@@ -5,8 +5,8 @@ mod lookups;
 
 use super::MainCluster;
 use super::requests::copies;
+use crate::census::{Question, all_of};
 use crate::pinlog::Change;
-use cluster_component::component::Pins;
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow::{self, Copies};
@@ -14,7 +14,7 @@ use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, TrackerStatus};
+use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests};
 
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
@@ -175,17 +175,10 @@ impl MainCluster {
     }
 
     pub(super) async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
-        let holders = self.status(&pin.cid).await?.peer_map;
-        let count =
-            |statuses: TrackerStatus| holders.values().filter(|holder| holder.status.intersects(statuses)).count();
-        let (pinned, holders) = (count(TrackerStatus::PINNED), holders.len() - count(TrackerStatus::REMOTE));
-        Ok(match usize::try_from(pin.options.replication_factor_min).unwrap_or(holders).max(1) {
-            needed if pinned >= needed => Copies::Complete,
-            _ if count(TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING | TrackerStatus::PIN_ERROR) == holders => {
-                Copies::Unfetched
-            }
-            _ => Copies::Partial,
-        })
+        let is_for_all = pin.is_everywhere() || pin.allocations.is_empty();
+        let peers = if is_for_all { self.asked().await? } else { pin.allocations.iter().copied().collect() };
+        let tally = self.census.take(Question::Details, all_of(&peers, &[pin.cid])).await;
+        Ok(Copies::of(pin, tally.of(&pin.cid)))
     }
 
     /// The latest is removed last, so that the name still has its options after an interruption.

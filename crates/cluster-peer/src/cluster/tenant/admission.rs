@@ -9,8 +9,9 @@ use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::rpc::{Caller, PinTracker};
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
+use cluster_types::copies::{self, PeerCopy};
 use cluster_types::follow::KEY_PREFIX;
-use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests, TrackerStatus};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests};
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
@@ -132,12 +133,7 @@ impl TenantView {
         let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(is_whole)) else {
             return Ok(Size::default());
         };
-        let holders = self.cluster.ask_about::<PinTracker::Status>(&cid).await?.peer_map.into_values();
-        let bytes = holders
-            .filter(|at| at.status == TrackerStatus::PINNED)
-            .filter_map(|at| Some(at.progress?.bytes))
-            .max()
-            .unwrap_or(0);
+        let bytes = copies::bytes(&PeerCopy::all(&self.cluster.ask_about::<PinTracker::Status>(&cid).await?));
         Ok(Size { is_complete: bytes > 0, bytes })
     }
 

@@ -2,6 +2,7 @@
 
 use super::embedded::{Served, SimNode, has_pinned, indexed_end};
 use super::raft::SimCourier;
+use crate::answers::{answering, at_their_word};
 use cluster_component::component::{
     Adder, Component, Consensus, GcRootsPort, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
@@ -10,19 +11,19 @@ use cluster_component::rpc::{MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_component::worker::Workers;
-use cluster_core::pinset::leaving::Report;
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks, offline};
 use cluster_datastore::MemoryStore;
 use cluster_embedded::connector::Wanted;
 use cluster_peer::add::BlockAdder;
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
+use cluster_peer::census::{Census, Question};
 use cluster_peer::cluster::{ClusterConfig, MainCluster};
 use cluster_peer::former;
 use cluster_peer::informer::disk::{DiskConfig, DiskInformer};
 use cluster_peer::informer::tags::{TagsConfig, TagsInformer};
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor, PubsubmonConfig};
-use cluster_peer::pintracker::{self, Holders, StatelessConfig, TrackerComponent, stateless};
+use cluster_peer::pintracker::{self, StatelessConfig, TrackerComponent, stateless};
 use cluster_peer::state::dsstate::DsState;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::usage::{self, Sizes};
@@ -32,6 +33,7 @@ use cluster_testkit::invariant::PeerView;
 use cluster_testkit::net::Port;
 use cluster_testkit::scheduler::{Group, SimClock};
 use cluster_testkit::{Chance, FakeConnector, Net, Scheduler};
+use cluster_types::copies::CopyState;
 use cluster_types::store::{Datastore, DatastoreExt, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, GoDuration, IpfsId, PeerId, Requests};
 use futures::FutureExt;
@@ -315,7 +317,7 @@ impl Peer {
                 (ping.peer_name, IpfsId { id: ping.ipfs_id, addresses: ping.ipfs_addresses })
             })
         };
-        let holders = Holders {
+        let census = Census {
             rpc: rpc.clone(),
             clock: Arc::clone(&clock),
             state: consensus.state(),
@@ -336,13 +338,13 @@ impl Peer {
             consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),
             others: match self.setup.heedless {
-                true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
-                false if self.setup.trusts_books => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
-                false => holders.confirm(),
+                true => answering(CopyState::Confirmed),
+                false if self.setup.trusts_books => at_their_word(census.asker(Question::Status)),
+                false => census.asker(Question::Confirm(0)),
             },
             statuses: match self.setup.heedless {
-                true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
-                false => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
+                true => answering(CopyState::Confirmed),
+                false => census.asker(Question::Status),
             },
             quota: Some(Arc::clone(&sizes) as _),
             scrub_interval: self.cluster_config().scrub_interval.get(),

@@ -2,6 +2,7 @@
 
 use super::*;
 use cluster_testkit::ipfs::COPY_BYTES;
+use cluster_types::copies::PeerCopy;
 use cluster_types::integrity::{CheckResult, ConfirmRequest, DAMAGED};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -135,7 +136,7 @@ async fn a_damaged_copy_stays_an_error_through_restarts_changes_and_recoveries()
 #[tokio::test]
 async fn a_damaged_copy_that_was_moved_stays_until_the_others_confirm_theirs() {
     let (mut world, is_elsewhere) = holding(1).await;
-    world.others = Arc::new(|_, cids| std::future::ready(vec![Report::Silent; cids.len()]).boxed());
+    world.others = answering(CopyState::Silent);
     let (tracker, _tasks) = world.start(on_disk).await;
     pass(&world, 1).await;
     is_elsewhere.store(false, Ordering::SeqCst);
@@ -166,13 +167,17 @@ async fn a_replaced_daemon_gets_its_pins_again() {
 
 #[tokio::test]
 async fn a_copy_is_given_up_for_a_checked_copy_and_never_unpinned_from_a_shared_daemon() {
-    let shares = |is_pinned| Report::SharesDaemon { is_pinned };
-    // The report, whether the daemon still has the pin, and the pins that wait.
-    let cases =
-        [(Report::Holds, false, 0), (Report::Checking, true, 1), (shares(true), true, 0), (shares(false), true, 1)];
-    for (report, is_held, waiting) in cases {
+    let shares = |state| crate::answers::changed(answering(state), |copy| PeerCopy { is_shared: true, ..copy });
+    // The answers, whether the daemon still has the pin, and the pins that wait.
+    let cases = [
+        (answering(CopyState::Confirmed), false, 0),
+        (answering(CopyState::Whole), true, 1),
+        (answering(CopyState::Checking), true, 1),
+        (shares(CopyState::Confirmed), true, 0),
+        (shares(CopyState::Fetching), true, 1),
+    ];
+    for (others, is_held, waiting) in cases {
         let (world, _) = holding(1).await;
-        let others: AskPeer = Arc::new(move |_, cids| std::future::ready(vec![report.clone(); cids.len()]).boxed());
         let (tracker, tasks) =
             (Arc::new(on_disk(Parts { others, ..world.parts() })), TaskScope::new(Arc::new(TokioSpawn)));
         Arc::clone(&tracker).start(&tasks).await.expect("started");
@@ -189,14 +194,12 @@ async fn a_copy_is_given_up_for_a_checked_copy_and_never_unpinned_from_a_shared_
 #[tokio::test]
 async fn no_peer_reads_its_copy_while_too_few_have_one() {
     let (mut world, _) = holding(1).await;
-    world.others = Arc::new(|_, cids| {
-        std::future::ready(vec![Report::Lacks { error: String::new(), fetched: 0 }; cids.len()]).boxed()
-    });
+    world.others = answering(CopyState::Fetching);
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
-    let others: AskPeer = Arc::new(move |_, cids| {
+    let others: AskPeer = Arc::new(move |peer, cids| {
         count.fetch_add(1, Ordering::SeqCst);
-        std::future::ready(vec![Report::Holds; cids.len()]).boxed()
+        answering(CopyState::Confirmed)(peer, cids)
     });
     let (tracker, tasks) = (Arc::new(on_disk(Parts { others, ..world.parts() })), TaskScope::new(Arc::new(TokioSpawn)));
     Arc::clone(&tracker).start(&tasks).await.expect("started");
