@@ -5,6 +5,7 @@
 
 pub mod allocate;
 pub mod crdt;
+pub mod drain;
 pub mod feed;
 pub mod monitor;
 pub mod pinset;

@@ -7,7 +7,8 @@
 //! [`state`] (the pinset), [`monitor`] (the metrics of all peers), [`allocator`] (chooses peers for a pin),
 //! [`informer`] (measures this peer), [`add`] (stores uploaded content).
 //!
-//! The main component starts workers, each with only the handles that it needs: `placement` (moves copies),
+//! The main component starts workers, each with only the handles that it needs: [`census`] (asks for copies),
+//! `placement` (moves copies), `drain` (hands them over),
 //! `health` (reports what is wrong), `follow` (the versions of followed names), `sharding` (roots and their parts), `feed` (events and trash) and
 //! [`usage`] (quotas). They reach the main
 //! component by RPC, as the APIs do.
@@ -17,6 +18,7 @@ pub mod allocator;
 mod backoff;
 pub mod census;
 pub mod cluster;
+mod drain;
 mod feed;
 mod follow;
 pub mod former;

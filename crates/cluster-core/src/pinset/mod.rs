@@ -8,7 +8,6 @@ pub mod digest;
 pub mod expiry;
 pub mod follow;
 pub mod following;
-pub mod handover;
 pub mod leaving;
 pub mod overlaps;
 pub mod replaced;

@@ -15,7 +15,7 @@ impl Component for MainCluster {
         if self.parts.informers.is_empty() {
             return Err(StartError { component: "cluster", reason: "no informers are passed".into() });
         }
-        let loaded = self.resume_drain().and_then(|()| self.roster.load());
+        let loaded = self.drainer().resume().and_then(|()| self.roster.load());
         loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
         if let Err(error) = former::note_start(&*self.parts.store, self.parts.clock.now().wall) {
@@ -42,7 +42,8 @@ impl Component for MainCluster {
         self.planner.start_repairs(tasks);
         self.start_watching_members(tasks);
         let record = tasks.workers().add("cluster-drain", &self.parts.clock);
-        tasks.spawn_until_stopped("cluster-drain", Arc::clone(&self).keep_draining(record));
+        let this = Arc::clone(&self);
+        tasks.spawn_until_stopped("cluster-drain", async move { this.drainer().run(record).await });
         self.start_replacements(tasks);
         tasks.spawn_until_stopped("cluster-newcomers", Arc::clone(&self).greet_newcomers());
         tasks.spawn_until_stopped("cluster-joined", Arc::clone(&self).settle_in());

@@ -223,7 +223,7 @@ impl MainCluster {
                     "this peer was removed from its cluster and stops. To join again, start it with --join and \
                      the address of a member"
                 );
-                self.forget_drain();
+                self.drainer().forget();
                 self.removed.send_replace(true);
                 return;
             }

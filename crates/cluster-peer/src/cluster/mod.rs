@@ -4,7 +4,7 @@
 //! The other files have one concern each: `pin` (pin and unpin), `allocation`
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
-//! (peers that come and go), `drain` with `common` (this peer moves its content to others),
+//! (peers that come and go), `drain` (orders to move the content of a peer to others),
 //! `replacing` (removing peers that cannot do that), `search`, `sharded`, `follow`, `expiry`, `explain`, `gc`, `verify`, `graph`,
 //! `requests` (those of single owners), `change` (single options), `accounts` (users), `tenant` (their
 //! views), `restore` (from the trash), and `upkeep` (periodic work).
@@ -13,7 +13,6 @@ mod accounts;
 mod alerts;
 mod allocation;
 mod change;
-mod common;
 pub mod config;
 mod drain;
 mod early_uploads;
@@ -46,6 +45,7 @@ mod verify;
 pub use config::ClusterConfig;
 
 use crate::census::Census;
+use crate::drain::OwnDrain;
 use crate::feed::Feed;
 use crate::follow::FollowedNames;
 use crate::health::Health;
@@ -64,7 +64,6 @@ use cluster_component::trace::Tracer;
 use cluster_core::pinset::overlaps::Overlaps;
 use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
-use drain::OwnDrain;
 use parking_lot::Mutex;
 use replacing::Replaced;
 use std::collections::{BTreeMap, VecDeque};

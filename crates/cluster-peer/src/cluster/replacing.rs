@@ -12,7 +12,7 @@ use cluster_component::ports::sleep;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
-use cluster_core::pinset::handover::{Left, Pace};
+use cluster_core::drain::pace::{Left, Pace};
 use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
 use cluster_types::{DrainProgress, DrainState, PeerId, Pin, TrackerStatus, Waiting};

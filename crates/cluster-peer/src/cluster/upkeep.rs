@@ -86,7 +86,8 @@ impl MainCluster {
     }
 
     async fn publish_ping(&self, value: &PingValue) {
-        let drain = PingNotes { draining: self.is_draining(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
+        let drain =
+            PingNotes { draining: self.own_drain.is_on(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
         let ipfs_down = self.daemon_is_down.load(Ordering::Relaxed);
         let notes =
             Notes { drain, follower: self.config.follower_mode, ipfs_down, raft: self.parts.consensus.key() == "raft" };
@@ -132,7 +133,7 @@ impl MainCluster {
             }
             let ttl = metric.expire.saturating_since(now);
             shortest = Some(shortest.map_or(ttl, |shortest| shortest.min(ttl)));
-            let metric = Metric { valid: !self.is_draining(), ..metric };
+            let metric = Metric { valid: !self.own_drain.is_on(), ..metric };
             if let Err(error) = self.parts.monitor.publish(metric).await {
                 tracing::warn!(%error, informer = informer.key(), "a metric could not be published");
                 return None;

@@ -15,7 +15,7 @@ use cluster_component::component::{Consensus, PeerMonitor, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, RpcErrorKind, Target};
-use cluster_core::pinset::handover::{Left, Pace};
+use cluster_core::drain::pace::{Left, Pace};
 use cluster_types::health::{Copying, MemberHealth, PinsetState, Presence};
 use cluster_types::problem::Diagnosis;
 use cluster_types::store::Datastore;

@@ -1,6 +1,6 @@
 //! Checks, for a draining peer, that the other members also hold its pins that every member should hold.
 
-use super::MainCluster;
+use super::Drainer;
 use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
@@ -32,11 +32,9 @@ pub(super) struct CommonPins {
 /// What is left.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// Pins that are not confirmed, as far as they were read.
+    /// Pins that are not confirmed, and one for those that were not read yet.
     pub(super) pins: u64,
     pub(super) waiting: Vec<Waiting>,
-    /// Whether there are pins that were not checked yet.
-    pub(super) is_unfinished: bool,
 }
 
 fn everywhere(state: &Arc<dyn StateRead>) -> PageStream<Pin, StateError> {
@@ -44,27 +42,26 @@ fn everywhere(state: &Arc<dyn StateRead>) -> PageStream<Pin, StateError> {
 }
 
 impl CommonPins {
-    pub(super) fn new(cluster: &MainCluster) -> Self {
-        let state = Arc::clone(&cluster.state);
-        let (changes, pages) = (cluster.parts.consensus.changes(), Some(everywhere(&state)));
+    pub(super) fn new(drainer: Drainer<'_>) -> Self {
+        let state = drainer.parts.consensus.state();
+        let (changes, pages) = (drainer.parts.consensus.changes(), Some(everywhere(&state)));
         // These pins do not change when a peer drains, so the checks for an earlier drain must be excluded by its time.
-        let occasion = cluster.parts.clock.now().wall.unix_nanos().cast_unsigned();
+        let occasion = drainer.parts.clock.now().wall.unix_nanos().cast_unsigned();
         Self { state, changes, pages, unconfirmed: BTreeSet::new(), question: Question::Confirm(occasion) }
     }
 
     /// Asks the others about the next pins, and again about those that were not confirmed.
-    pub(super) async fn check(&mut self, cluster: &MainCluster) -> Result<Shared, ClusterError> {
+    pub(super) async fn check(&mut self, drainer: Drainer<'_>) -> Result<Shared, ClusterError> {
         self.follow_changes();
         let mut shared = Shared::default();
         for _ in 0..GROUPS_AT_ONCE {
             self.read_on().await?;
-            shared.waiting = self.ask(cluster).await?;
+            shared.waiting = self.ask(drainer).await?;
             if self.pages.is_none() || self.unconfirmed.len() >= UNCONFIRMED_MAX {
                 break;
             }
         }
-        shared.is_unfinished = self.pages.is_some();
-        shared.pins = self.unconfirmed.len() as u64 + u64::from(shared.is_unfinished);
+        shared.pins = self.unconfirmed.len() as u64 + u64::from(self.pages.is_some());
         Ok(shared)
     }
 
@@ -95,19 +92,19 @@ impl CommonPins {
     }
 
     /// Removes the pins that this peer does not hold itself, or that all others hold. Returns what the rest waits for.
-    async fn ask(&mut self, cluster: &MainCluster) -> Result<Vec<Waiting>, ClusterError> {
+    async fn ask(&mut self, drainer: Drainer<'_>) -> Result<Vec<Waiting>, ClusterError> {
         let mut waiting = Vec::new();
         if self.unconfirmed.is_empty() {
             return Ok(waiting);
         }
         let cids: Vec<Cid> = self.unconfirmed.iter().copied().collect();
-        let own = cluster.parts.tracker.holds(cids).await;
-        let draining = cluster.roster.draining();
-        let mut others: Vec<PeerId> = cluster.roster.present().await?.into_iter().collect();
+        let own = drainer.parts.tracker.holds(cids).await;
+        let draining = drainer.roster.draining();
+        let mut others: Vec<PeerId> = drainer.roster.present().await?.into_iter().collect();
         others.retain(|peer| !draining.contains(peer));
         let mut held = Vec::new();
         for own in &own {
-            match may_hold(&*cluster.parts.connector, own).await {
+            match may_hold(&*drainer.parts.connector, own).await {
                 Ok(true) => held.push(own.cid),
                 Ok(false) => drop(self.unconfirmed.remove(&own.cid)),
                 Err(error) => {
@@ -122,11 +119,11 @@ impl CommonPins {
             }
             return Ok(waiting);
         }
-        let tally = cluster.census.take(self.question, all_of(&others, &held)).await;
+        let tally = drainer.census.take(self.question, all_of(&others, &held)).await;
         for cid in held {
             let missing = tally.of(&cid).iter().find(|copy| !copy.state.counts(Counting::Confirmed));
             match missing
-                .map(|copy| format!("{} ({}) {}", cluster.roster.name_of(&copy.peer), copy.peer, obstacle(copy)))
+                .map(|copy| format!("{} ({}) {}", drainer.roster.name_of(&copy.peer), copy.peer, obstacle(copy)))
             {
                 Some(reason) => count_waiting(&mut waiting, &reason, cid),
                 None => drop(self.unconfirmed.remove(&cid)),

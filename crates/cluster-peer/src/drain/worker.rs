@@ -1,0 +1,167 @@
+//! Measures what other peers do not hold yet, until the peer is drained.
+
+use super::Drainer;
+use super::common::CommonPins;
+use crate::backoff::backoff_after;
+use crate::placement::Obstacles;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::worker::WorkerRecord;
+use cluster_core::drain::pace::Left;
+use cluster_core::drain::{Drain, HandOver, Measured, Next};
+use cluster_types::DrainProgress;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The wait between two measurements. After a long one, the wait is longer, too.
+const MEASURED_EVERY: Duration = Duration::from_secs(2);
+
+/// The rest after a measurement, as a multiple of its duration.
+const REST: u32 = 10;
+
+/// How long a measurement can go on after the time limit.
+const OVERTIME: Duration = Duration::from_secs(10);
+
+impl Drainer<'_> {
+    /// Waits for orders to drain, and carries them out.
+    pub(crate) async fn run(self, record: WorkerRecord) {
+        let mut orders = self.own.drain.subscribe();
+        loop {
+            let Ok(Some(drain)) = orders.wait_for(Option::is_some).await.map(|drain| *drain) else { return };
+            orders.mark_unchanged();
+            // Order: a new order replaces the old one.
+            let is_drained = tokio::select! {
+                biased;
+                _ = orders.changed() => false,
+                () = self.hand_over(drain, None, Some(&record)) => true,
+            };
+            if is_drained {
+                if drain.removes
+                    && let Err(error) = self.leave_for_good(drain).await
+                {
+                    tracing::error!(%error, "this peer is drained, but could not leave the cluster yet");
+                    record.failed(&error);
+                    continue;
+                }
+                let _next = orders.changed().await;
+            }
+            *self.own.progress.lock() = DrainProgress::default();
+        }
+    }
+
+    /// Returns when other peers hold everything that this one does; or, if there is a time limit, when that is over or
+    /// nothing more can be handed over.
+    async fn hand_over(self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) {
+        let clock = &*self.parts.clock;
+        let mut machine = HandOver::new(drain, clock.now().mono, limit);
+        let mut common = CommonPins::new(self);
+        loop {
+            let now = clock.now().mono;
+            let time_left = machine.time_left(now).map(|time| time + OVERTIME);
+            let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common)).await;
+            match measured.unwrap_or(Err(ClusterError::NotReady("the peers have not answered in time"))) {
+                Ok(measured) => {
+                    record.inspect(|record| record.succeeded());
+                    let (next, progress) = machine.measured(now, measured);
+                    if next == Next::Drained {
+                        let (pins, bytes) = (progress.pins_done, progress.bytes_done);
+                        tracing::info!(pins, bytes, "drained: other peers hold all content of this peer");
+                    }
+                    *self.own.progress.lock() = progress;
+                    if next != Next::Measure {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot determine the drain progress");
+                    record.inspect(|record| record.failed(&error));
+                    if machine.time_left(clock.now().mono) == Some(Duration::ZERO) {
+                        return;
+                    }
+                }
+            }
+            let took = clock.now().mono.saturating_sub(now);
+            sleep(clock, MEASURED_EVERY.max(backoff_after(took, REST))).await;
+        }
+    }
+
+    async fn measure(
+        self,
+        machine: &HandOver,
+        now: Duration,
+        common: &mut CommonPins,
+    ) -> Result<Measured, ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        let allocated = self.allocated_here()?;
+        let tracker = &self.parts.tracker;
+        if machine.is_last(now) {
+            // A pin that has moved counts only once the tracker knows it, and notifications can be late.
+            tracker.catch_up().await;
+        }
+        let surplus = tracker.surplus().await?;
+        let shared = common.check(self).await?;
+        let Obstacles { waiting, movable, lacks_peers } =
+            if allocated > 0 { self.planner.examine(self.parts.rpc.me()).await? } else { Obstacles::default() };
+        let mut measured = Measured {
+            allocated,
+            movable,
+            lacks_peers,
+            unconfirmed: Left { pins: surplus.pins + shared.pins, bytes: surplus.bytes },
+            waiting: [waiting, surplus.waiting, shared.waiting].concat(),
+            ..Measured::default()
+        };
+        if machine.needs_kept(now, &measured) {
+            let kept = self.host.kept_only_here().await?;
+            measured.kept = Some(kept.iter().map(|waiting| waiting.pins).sum());
+            measured.waiting.extend(kept);
+        }
+        measured.is_receiving = self.own.uploads.are_going_on(self.parts.clock.now().mono);
+        Ok(measured)
+    }
+
+    /// Removes this peer from the cluster after it was drained, and signals that it should stop.
+    async fn leave_for_good(self, drain: Drain) -> Result<(), ClusterError> {
+        let ordering = self.own.ordering.lock().await;
+        if *self.own.drain.borrow() != Some(drain) {
+            return Ok(()); // A newer order has replaced this one.
+        }
+        let asked = Some(Drain { has_asked: true, ..drain });
+        self.store(asked)?;
+        // This is not a new order, so no task is woken.
+        self.own.drain.send_if_modified(|drain| {
+            *drain = asked;
+            false
+        });
+        drop(ordering);
+        self.parts.consensus.remove_peer(&self.parts.rpc.me()).await?;
+        self.forget();
+        tracing::warn!("this peer was removed from its cluster after draining, and stops now");
+        self.own.has_left.store(true, Ordering::Relaxed);
+        self.host.stop().await;
+        Ok(())
+    }
+
+    /// Before the peer leaves because it is stopping: moves its content to others, for up to this time.
+    pub(crate) async fn before_leaving(self, limit: Duration) {
+        let drain = Drain { since: self.parts.clock.now().wall, removes: false, has_asked: false };
+        self.own.is_leaving.store(true, Ordering::Relaxed);
+        self.host.announce().await;
+        tracing::info!(?limit, "draining this peer before leaving the cluster");
+        self.hand_over(drain, Some(limit), None).await;
+        let progress = self.own.progress.lock().clone();
+        if progress.pins_left > 0 {
+            let waiting: Vec<String> = progress
+                .waiting
+                .iter()
+                .map(|w| format!("{} pins (such as {}): {}", w.pins, w.example, w.reason))
+                .collect();
+            tracing::warn!(
+                pins = progress.pins_left,
+                bytes = progress.bytes_left,
+                ?waiting,
+                "this peer leaves although too few other peers hold some of its content. It is still on this machine: \
+                 start the peer again to make it available"
+            );
+        }
+    }
+}
