@@ -24,6 +24,7 @@ mod follow;
 pub mod former;
 mod health;
 pub mod informer;
+mod integrity;
 pub mod monitor;
 mod pinlog;
 pub mod pintracker;

@@ -34,12 +34,12 @@ impl ComparisonWorker {
     async fn begin(&mut self) {
         let tracker = &self.tracker;
         let lacks_rows = tracker.memory == Memory::Lost || tracker.starts_over();
-        if let Err(error) = blocking(|| tracker.resume_repairs()) {
+        if let Err(error) = blocking(|| tracker.integrity.resume_repairs()) {
             tracing::error!(%error, "cannot read which copies are damaged: the next check finds them again");
         }
         // It adds rows, so it begins only now that it is known whether the index was empty.
         if let Some(tasks) = tracker.tasks() {
-            tasks.spawn_until_stopped("tracker-damage", Arc::clone(tracker).follow_damage());
+            tasks.spawn_until_stopped("tracker-damage", Arc::clone(&tracker.integrity).follow_damage());
         }
         self.knows_daemon = lacks_rows && tracker.take_over_what_is_held().await;
     }

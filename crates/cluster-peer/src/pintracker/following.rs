@@ -82,7 +82,7 @@ impl TrackerShell {
             let events = next.into_iter().filter_map(|change| match change {
                 PinsetChange::Pinned(pin) => {
                     self.share.iter().for_each(|share| share.count(&pin));
-                    self.checks.forget(&pin.cid);
+                    self.integrity.checks.forget(&pin.cid);
                     let (cid, aim) = (pin.cid, self.aim(&pin));
                     match aim {
                         Aim::Pinned(_) => self.pin_cache.note(pin),
@@ -92,12 +92,12 @@ impl TrackerShell {
                 }
                 PinsetChange::Unpinned(cid) => {
                     self.pin_cache.forget(&cid);
-                    self.checks.forget(&cid);
+                    self.integrity.checks.forget(&cid);
                     Some(Event::Track(cid, Aim::Gone))
                 }
                 PinsetChange::Resync => {
                     self.pin_cache.forget_all();
-                    self.checks.forget_all();
+                    self.integrity.checks.forget_all();
                     self.note_missed_changes();
                     missed.get_or_insert_with(now);
                     None

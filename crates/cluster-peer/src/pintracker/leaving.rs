@@ -148,7 +148,7 @@ impl TrackerShell {
 
     /// The message of a row. That of a kept copy says if it is damaged, so that nobody counts it.
     pub(super) fn message_of(&self, cid: &Cid, row: &Row) -> String {
-        if row.is_surplus() && self.is_marked(cid).unwrap_or(false) {
+        if row.is_surplus() && self.integrity.is_marked(cid).unwrap_or(false) {
             return format!("{KEPT_DAMAGED}{}", row.error.strip_prefix(KEPT).unwrap_or_default());
         }
         row.error.clone()

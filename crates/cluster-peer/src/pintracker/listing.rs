@@ -1,9 +1,9 @@
 //! The status of pins. It is read from the index, and combined with the work in flight and with what the daemon
 //! answers.
 
-use super::damage::NOTICED;
 use super::scans::{BothScans, Gone};
 use super::shell::TrackerShell;
+use crate::integrity::NOTICED;
 use cluster_component::errors::{StateError, TrackerError};
 use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
@@ -176,7 +176,7 @@ impl TrackerShell {
                 self.short(TrackerStatus::CLUSTER_ERROR, self.now(), error.to_string())
             }
             Ok(IpfsPinStatus::Unknown) => {
-                self.note_damage(&[pin.cid], NOTICED);
+                self.integrity.note_damage(&[pin.cid], NOTICED);
                 self.short(TrackerStatus::PIN_ERROR, self.now(), format!("{DAMAGED}: {NOTICED}"))
             }
             Ok(held) => {

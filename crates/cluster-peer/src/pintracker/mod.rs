@@ -4,15 +4,12 @@
 //! state machine and the work), `rows` (the index), `compare` (with the pinset and the daemon), `pin_cache` (a cache of
 //! the next pins), `recent` (how caches forget), `listing`, `scans` and `answering` (the status of CIDs),
 //! `progress` (of pins in flight), `leaving` (unpinning what others have now), `share` (for peers with little disk
-//! space), `damage` (checking and repairing a copy), and the three reasons for a check: `confirming` (another peer is
-//! about to give up a copy), `scrub` and `verifying` (a user asks).
+//! space), and `repairs` (of the copies that `crate::integrity` finds damaged).
 
 mod answering;
 mod compare;
 mod comparison_worker;
 pub mod config;
-mod confirming;
-mod damage;
 mod failed;
 mod flow;
 mod following;
@@ -23,13 +20,12 @@ mod pin_cache;
 mod progress;
 mod queued;
 mod recent;
+mod repairs;
 mod rows;
 mod scans;
-mod scrub;
 mod share;
 pub mod shell;
 pub mod stateless;
-mod verifying;
 
 pub use config::{MapTrackerConfig, StatelessConfig};
 pub use maptracker::maptracker;

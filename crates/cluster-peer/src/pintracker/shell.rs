@@ -7,16 +7,14 @@
 //! recovered. Both go page by page, so that other work goes first.
 
 use super::answering::Answering;
-use super::confirming::{CHECKS_AT_ONCE, Checks};
 use super::following::Waiters;
 use super::leaving::Confirmations;
 use super::pin_cache::PinCache;
 use super::progress::Progresses;
 use super::rows::Rows;
-use super::scrub::Scrub;
 use super::share::OwnShare;
-use super::verifying::VERIFIED_AT_ONCE;
 use crate::census::AskPeer;
+use crate::integrity::Integrity;
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
@@ -41,8 +39,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, Semaphore};
@@ -110,15 +108,8 @@ pub(super) enum Memory {
 pub(super) struct TrackerShell {
     pub(super) parts: Parts,
     pub(super) state: Arc<dyn StateRead>,
-    /// The peer's datastore, also if the index is in memory.
-    pub(super) durable: Arc<dyn Datastore>,
     pub(super) pin_cache: PinCache,
-    pub(super) checks: Checks,
-    /// Held while marks of damage are written, so that their count is exact.
-    pub(super) marking: Mutex<()>,
-    pub(super) scrub: Scrub,
-    /// The turns of the checks that users ask for.
-    pub(super) verifying: Semaphore,
+    pub(super) integrity: Arc<Integrity>,
     /// Notified when the daemon may have lost any pin.
     pub(super) doubts_daemon: Notify,
     reads: SharedBlocking,
@@ -162,7 +153,7 @@ impl fmt::Debug for TrackerShell {
 }
 
 impl TrackerShell {
-    fn new(rules: Config, memory: Memory, parts: Parts, durable: Arc<dyn Datastore>) -> Self {
+    fn new(rules: Config, memory: Memory, parts: Parts, integrity: Arc<Integrity>) -> Self {
         let state = parts.consensus.state();
         let rows = Rows::new(Arc::clone(&parts.store));
         let (ends, ended) = unbounded_channel();
@@ -170,11 +161,7 @@ impl TrackerShell {
         Self {
             progress: Arc::new(Progresses::new(Arc::clone(&parts.clock))),
             parts,
-            durable,
-            checks: Checks::default(),
-            marking: Mutex::default(),
-            scrub: Scrub::default(),
-            verifying: Semaphore::new(VERIFIED_AT_ONCE),
+            integrity,
             doubts_daemon: Notify::new(),
             pin_cache: PinCache::new(Arc::clone(&state)),
             state,
@@ -359,7 +346,7 @@ impl TrackerShell {
             Kind::Pin => self.pin(cid).await,
             Kind::Unpin => {
                 self.unpin(cid).await?;
-                self.unmark(cid).map_err(failure)?;
+                self.integrity.unmark(cid).map_err(failure)?;
                 Ok(None)
             }
         }
@@ -372,7 +359,8 @@ impl TrackerShell {
         let pin = pin.ok_or_else(|| WorkError::Postponed(UNPINNED_MEANWHILE.into()))?;
         let may_be_repair = self.driven().machine.may_be_repair(cid);
         let is_damaged = || Ok::<_, StoreError>(read(&self.driven().rows, cid)?.is_some_and(|row| row.is_damaged()));
-        let is_repair = may_be_repair && (is_damaged().map_err(failure)? || self.is_marked(cid).map_err(failure)?);
+        let is_repair =
+            may_be_repair && (is_damaged().map_err(failure)? || self.integrity.is_marked(cid).map_err(failure)?);
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
@@ -396,7 +384,7 @@ impl TrackerShell {
         let lacks_content = |error: &ConnectorError| !matches!(error, ConnectorError::Unavailable(_));
         pinned.map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })?;
         if is_repair {
-            self.finish_repair(&pin).await.map_err(failure)?;
+            self.integrity.finish_repair(&pin).await.map_err(failure)?;
         }
         Ok(reached)
     }
@@ -512,11 +500,8 @@ impl TrackerShell {
         tasks.spawn_until_stopped("tracker-changes", Arc::clone(&self).follow_changes());
         tasks.spawn_until_stopped("tracker-tick", Arc::clone(&self).tick());
         self.start_confirmations(tasks);
-        self.start_scrubs(tasks);
+        self.integrity.start(tasks);
         tasks.spawn_until_stopped("tracker-doubt", Arc::clone(&self).compare_on_doubt());
-        for _ in 0..CHECKS_AT_ONCE {
-            tasks.spawn_until_stopped("tracker-check", Arc::clone(&self).keep_checking());
-        }
         self.start_comparisons(tasks);
     }
 
@@ -536,7 +521,10 @@ pub struct TrackerComponent(Arc<TrackerShell>);
 impl TrackerComponent {
     /// Creates the tracker. It does nothing until it is started.
     pub(super) fn new(rules: Config, memory: Memory, parts: Parts, durable: Arc<dyn Datastore>) -> Self {
-        Self(Arc::new(TrackerShell::new(rules, memory, parts, durable)))
+        Self(Arc::new_cyclic(|tracker: &Weak<TrackerShell>| {
+            let integrity = Arc::new(Integrity::new(&parts, durable, Weak::clone(tracker) as _));
+            TrackerShell::new(rules, memory, parts, integrity)
+        }))
     }
 }
 
@@ -595,11 +583,11 @@ impl PinTracker for TrackerComponent {
 
     async fn confirm(&self, request: ConfirmRequest) -> Confirmation {
         let copies = self.holds(request.cids.clone()).await;
-        self.0.confirm(request, copies).await
+        self.0.integrity.confirm(request, copies).await
     }
 
     fn verify(&self, cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {
-        Some(Arc::clone(&self.0).verify(cids))
+        Some(Arc::clone(&self.0.integrity).verify(self.0.tasks(), cids))
     }
 
     async fn last_check(&self, cid: &Cid) -> Result<LastCheck, TrackerError> {
@@ -608,7 +596,7 @@ impl PinTracker for TrackerComponent {
     }
 
     fn scrub(&self) -> ScrubProgress {
-        self.0.scrub_progress()
+        self.0.integrity.scrub_progress()
     }
 
     async fn catch_up(&self) {

@@ -4,36 +4,24 @@
 //! Each damaged copy also has a row in the table `Peer`, because the index can be in memory only, and a connector need
 //! not remember damage.
 
-use super::shell::TrackerShell;
+use super::Integrity;
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{Damage, Pace, Verified};
 use cluster_component::errors::{ConnectorError, TrackerError};
-use cluster_component::ports::sleep;
 use cluster_component::tasks::{blocking, lock_blocking};
-use cluster_core::tracker::machine::{Aim, Event, read};
+use cluster_core::tracker::machine::Event;
 use cluster_types::store::{Batch, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, Pin};
-use futures::{FutureExt, StreamExt, stream};
+use futures::StreamExt;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The prefix of the rows in the table `Peer`. The sort key of the CID follows.
 const MARK: &[u8] = b"damaged/";
 
 /// The damage, if only the connector knows more.
-pub(super) const NOTICED: &str = "blocks are missing or do not match their CIDs";
-
-/// The least time between two comparisons with the daemon that the connector asks for, and between retries of them.
-const COMPARE_REST: Duration = Duration::from_secs(5);
-
-/// A copy that other members should have is stalled after this time without a block.
-const STALLED_AFTER: Duration = Duration::from_secs(10);
-
-/// How many members are then asked at a time.
-const ASKED_AT_ONCE: usize = 16;
+pub(crate) const NOTICED: &str = "blocks are missing or do not match their CIDs";
 
 /// Describes what a check has found.
 pub(super) fn describe(verified: &Verified) -> String {
@@ -47,16 +35,16 @@ fn mark(cid: &Cid) -> Vec<u8> {
     [MARK, &cid.sort_key()].concat()
 }
 
-impl TrackerShell {
+impl Integrity {
     /// Reads and hashes the copy of a pin, and records the result. `None` if the connector cannot do that.
-    pub(super) async fn check(
-        self: &Arc<Self>,
-        pin: &Pin,
-        pace: Option<Pace>,
-    ) -> Result<Option<Verified>, ConnectorError> {
+    pub(super) async fn check(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
         let verified = self.read_copy(pin, pace).await?;
         match &verified {
-            Some(verified) if verified.is_whole() => self.log_store_error(self.apply([Event::Checked(pin.cid)])),
+            Some(verified) if verified.is_whole() => {
+                if let Err(error) = blocking(|| self.index()?.take(vec![Event::Checked(pin.cid)])) {
+                    tracing::error!(%error, "cannot record the time of a check");
+                }
+            }
             Some(verified) => self.note_damage(&[pin.cid], &describe(verified)),
             None => {}
         }
@@ -64,67 +52,53 @@ impl TrackerShell {
     }
 
     async fn read_copy(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        let verified = self.parts.connector.verify(pin, pace).await?;
-        self.parts.metrics.checked_bytes.inc_by(verified.map_or(0, |verified| verified.bytes));
+        let verified = self.connector.verify(pin, pace).await?;
+        self.metrics.checked_bytes.inc_by(verified.map_or(0, |verified| verified.bytes));
         Ok(verified)
     }
 
     /// Checks a copy after the daemon has pinned it again. The error says why it does not count as repaired.
-    pub(super) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
+    pub(crate) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
         let verified = self.read_copy(pin, None).await.map_err(|error| format!("cannot check it: {error}"))?;
         if let Some(verified) = verified.filter(|verified| !verified.is_whole()) {
             return Err(describe(&verified));
         }
         self.unmark(&pin.cid).map_err(|error| error.to_string())?;
-        self.parts.metrics.repaired_copies.inc();
+        self.metrics.repaired_copies.inc();
         tracing::info!(cid = %pin.cid, "repaired a damaged copy");
         Ok(())
     }
 
     /// Whether a copy has a mark. The datastore is read only if any copy has one.
-    pub(super) fn is_marked(&self, cid: &Cid) -> Result<bool, StoreError> {
-        Ok(self.parts.metrics.unrepaired_copies.get() > 0 && self.durable.get(Table::Peer, &mark(cid))?.is_some())
+    pub(crate) fn is_marked(&self, cid: &Cid) -> Result<bool, StoreError> {
+        Ok(self.metrics.unrepaired_copies.get() > 0 && self.durable.get(Table::Peer, &mark(cid))?.is_some())
     }
 
     /// Call this when a copy is whole again, or was given up.
-    pub(super) fn unmark(&self, cid: &Cid) -> Result<(), StoreError> {
+    pub(crate) fn unmark(&self, cid: &Cid) -> Result<(), StoreError> {
         let _one_at_a_time = lock_blocking(&self.marking);
         if self.is_marked(cid)? {
             let mut batch = Batch::new();
             batch.delete(Table::Peer, mark(cid));
             self.durable.write(batch)?;
-            self.parts.metrics.unrepaired_copies.dec();
+            self.metrics.unrepaired_copies.dec();
         }
         Ok(())
     }
 
-    /// Has the other members check their copies, once the fetch of a pin has stalled or failed. A Kubo sends corrupt
-    /// blocks without noticing, so the fetch would otherwise fail until a scrub finds them. This never returns.
-    pub(super) async fn doubt_sources(&self, cid: Cid) -> Infallible {
-        let has_failed = matches!(read(&self.driven().rows, &cid), Ok(Some(row)) if row.has_failed());
-        while !has_failed && self.progress.idle(&cid).is_none_or(|idle| idle.span < STALLED_AFTER) {
-            sleep(&*self.parts.clock, STALLED_AFTER / 2).await;
-        }
-        let mut others = self.parts.consensus.peers().await.unwrap_or_default();
-        others.remove(&self.parts.me);
-        let ask = |peer| (self.parts.others)(peer, vec![cid]).map(drop);
-        stream::iter(others).for_each_concurrent(ASKED_AT_ONCE, ask).await;
-        std::future::pending().await
-    }
-
     /// Records that these copies are damaged, as far as this peer should hold them, or keeps them for others.
-    pub(super) fn note_damage(self: &Arc<Self>, cids: &[Cid], damage: &str) {
+    pub(crate) fn note_damage(&self, cids: &[Cid], damage: &str) {
         cids.iter().for_each(|cid| self.checks.forget(cid));
         if let Err(error) = blocking(|| self.record_damage(cids, damage)) {
             tracing::error!(%error, "cannot record that copies are damaged: the next check finds them again");
         }
     }
 
-    fn record_damage(self: &Arc<Self>, cids: &[Cid], damage: &str) -> Result<(), TrackerError> {
+    fn record_damage(&self, cids: &[Cid], damage: &str) -> Result<(), TrackerError> {
         let (mut marks, mut events) = (Batch::new(), Vec::new());
         let one_at_a_time = lock_blocking(&self.marking);
         for cid in cids.iter().collect::<BTreeSet<_>>() {
-            if !self.should_hold(cid)? && !self.keeps(cid)? {
+            if !self.has_copy(cid)? {
                 continue;
             }
             if !self.is_marked(cid)? {
@@ -134,35 +108,30 @@ impl TrackerShell {
             events.push(Event::Damaged(*cid, damage.to_owned()));
         }
         let count = marks.changes.len();
-        self.parts.metrics.damaged_copies.inc_by(count as u64);
+        self.metrics.damaged_copies.inc_by(count as u64);
         let marked = if count == 0 { Ok(()) } else { self.durable.write(marks) };
-        let marked = marked.map(|()| self.parts.metrics.unrepaired_copies.add(count as i64));
+        let marked = marked.map(|()| self.metrics.unrepaired_copies.add(count as i64));
         drop(one_at_a_time);
         let synced = marked.and_then(|()| if count == 0 { Ok(()) } else { self.durable.sync() });
-        Ok(self.step(events).and(synced)?)
+        Ok(self.index()?.take(events).and(synced)?)
     }
 
-    /// Whether the daemon can still have a pin that is allocated to others.
-    fn keeps(&self, cid: &Cid) -> Result<bool, StoreError> {
-        Ok(read(&*self.parts.store, cid)?.is_some_and(|row| row.is_surplus()))
-    }
-
-    fn should_hold(&self, cid: &Cid) -> Result<bool, TrackerError> {
-        Ok(self.pin_if_readable(cid)?.is_some_and(|pin| matches!(self.aim(&pin), Aim::Pinned(_))))
+    /// Whether this peer should hold a pin, or its daemon can still have one that is allocated to others.
+    fn has_copy(&self, cid: &Cid) -> Result<bool, TrackerError> {
+        let index = self.index()?;
+        Ok(index.own_pin(cid)?.is_some() || index.row(cid)?.is_some_and(|row| row.is_surplus()))
     }
 
     /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer does not
     /// hold any more.
-    pub(super) fn resume_repairs(self: &Arc<Self>) -> Result<(), TrackerError> {
+    pub(crate) fn resume_repairs(&self) -> Result<(), TrackerError> {
         let mut after = MARK.to_vec();
         loop {
             let rows = self.durable.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
             let (mut events, mut stale) = (Vec::new(), Batch::new());
             for key in rows.iter().map(|(key, _)| key).take_while(|key| key.starts_with(MARK)) {
                 match Cid::from_sort_key(&key[MARK.len()..]) {
-                    Ok(cid) if self.should_hold(&cid)? || self.keeps(&cid)? => {
-                        events.push(Event::Damaged(cid, NOTICED.to_owned()))
-                    }
+                    Ok(cid) if self.has_copy(&cid)? => events.push(Event::Damaged(cid, NOTICED.to_owned())),
                     _ => stale.delete(Table::Peer, key.clone()),
                 }
                 after = key.to_vec();
@@ -170,15 +139,15 @@ impl TrackerShell {
             if events.is_empty() && stale.is_empty() {
                 return Ok(());
             }
-            self.parts.metrics.unrepaired_copies.add(events.len() as i64);
-            self.step(events)?;
+            self.metrics.unrepaired_copies.add(events.len() as i64);
+            self.index()?.take(events)?;
             self.durable.write(stale)?;
         }
     }
 
     /// Receives the damage that the connector notices by itself.
-    pub(super) async fn follow_damage(self: Arc<Self>) {
-        let mut reports = self.parts.connector.damage().ready_chunks(PAGE_MAX);
+    pub(crate) async fn follow_damage(self: Arc<Self>) {
+        let mut reports = self.connector.damage().ready_chunks(PAGE_MAX);
         while let Some(reports) = reports.next().await {
             let cid = |report: &Damage| if let Damage::Pin(cid) = report { Some(*cid) } else { None };
             self.note_damage(&reports.iter().filter_map(cid).collect::<Vec<_>>(), NOTICED);
@@ -188,19 +157,8 @@ impl TrackerShell {
             }
             if reports.contains(&Damage::Unknown) {
                 self.checks.forget_all();
-                self.doubts_daemon.notify_one();
+                self.index.upgrade().inspect(|index| index.doubt_daemon());
             }
-        }
-    }
-
-    /// Compares the index with the daemon whenever the connector says that any pin can be lost.
-    pub(super) async fn compare_on_doubt(self: Arc<Self>) {
-        loop {
-            self.doubts_daemon.notified().await;
-            if !self.compare_with_daemon().await {
-                self.doubts_daemon.notify_one();
-            }
-            sleep(&*self.parts.clock, COMPARE_REST).await;
         }
     }
 }

@@ -4,8 +4,9 @@
 //! The checks run in the background, a few at a time. A result answers the repetitions of its question, until the pin
 //! changes.
 
-use super::shell::TrackerShell;
+use super::Integrity;
 use cluster_component::ports::in_time;
+use cluster_component::tasks::blocking;
 use cluster_types::copies::CopyState;
 use cluster_types::integrity::{ConfirmRequest, Confirmation};
 use cluster_types::{Cid, Holding, PeerId, TrackerStatus};
@@ -53,7 +54,7 @@ enum Check {
 
 /// The checks that other peers have asked for.
 #[derive(Debug, Default)]
-pub(super) struct Checks {
+pub(crate) struct Checks {
     known: Mutex<Known>,
     queued: Notify,
     ended: watch::Sender<()>,
@@ -88,12 +89,12 @@ impl Known {
 
 impl Checks {
     /// Forgets the results for a pin, because it has changed or is damaged.
-    pub(super) fn forget(&self, cid: &Cid) {
+    pub(crate) fn forget(&self, cid: &Cid) {
         self.known.lock().remove(cid, |_, check| matches!(check, Check::Done { .. }));
     }
 
     /// Forgets all results.
-    pub(super) fn forget_all(&self) {
+    pub(crate) fn forget_all(&self) {
         let mut known = self.known.lock();
         for (cid, _) in std::mem::take(&mut known.done) {
             known.remove(&cid, |_, check| matches!(check, Check::Done { .. }));
@@ -150,12 +151,11 @@ impl Checks {
     }
 }
 
-impl TrackerShell {
+impl Integrity {
     /// Answers a request, given the statuses of its pins.
-    pub(super) async fn confirm(self: &Arc<Self>, request: ConfirmRequest, copies: Vec<Holding>) -> Confirmation {
+    pub(crate) async fn confirm(&self, request: ConfirmRequest, copies: Vec<Holding>) -> Confirmation {
         let versions: BTreeMap<Cid, u32> = request.cids.into_iter().zip(request.versions).collect();
-        let (asker, clock) =
-            (|cid: &Cid| (request.by, request.occasion, versions.get(cid).copied()), &*self.parts.clock);
+        let (asker, clock) = (|cid: &Cid| (request.by, request.occasion, versions.get(cid).copied()), &*self.clock);
         // A copy that is only kept confirms nothing, but the peer that asks may be fetching from it.
         let is_stored =
             |copy: &&Holding| copy.status == TrackerStatus::PINNED || CopyState::of(copy.status, &copy.error).is_kept();
@@ -164,7 +164,7 @@ impl TrackerShell {
         let mut ended = self.checks.ended.subscribe();
         let is_pending = |cid: &Cid| matches!(self.checks.get(cid, &asker(cid)), Some(Check::Pending));
         let _late = in_time(clock, WAIT_MAX, ended.wait_for(|()| !begun.iter().any(is_pending)).map(drop)).await;
-        let daemon = in_time(clock, ID_MAX, self.parts.connector.id()).await.and_then(|id| id.ok()?.id);
+        let daemon = in_time(clock, ID_MAX, self.connector.id()).await.and_then(|id| id.ok()?.id);
         let mut confirmation = Confirmation { daemon, copies, checking: Vec::new() };
         for copy in confirmation.copies.iter_mut().filter(|copy| copy.status == TrackerStatus::PINNED) {
             match self.checks.get(&copy.cid, &asker(&copy.cid)) {
@@ -191,16 +191,16 @@ impl TrackerShell {
     }
 
     /// Returns `None` if the copy is damaged or no longer needed: its status says so.
-    async fn check_for_peer(self: &Arc<Self>, cid: Cid) -> Option<Check> {
-        let begun = self.parts.clock.now().mono;
-        let pin = self.read_about(cid, |this, cid| this.state.get(cid)).await.ok()??;
+    async fn check_for_peer(&self, cid: Cid) -> Option<Check> {
+        let begun = self.clock.now().mono;
+        let pin = blocking(|| self.state.get(&cid)).ok()??;
         let (error, valid_min) = match self.check(&pin, None).await {
             Ok(Some(verified)) if !verified.is_whole() => return None,
             // A connector that cannot read its blocks is taken at its word.
             Ok(_) => (None, VALID_MIN),
             Err(error) => (Some(format!("cannot check the copy: {error}")), ERROR_VALID_MIN),
         };
-        let now = self.parts.clock.now().mono;
+        let now = self.clock.now().mono;
         let valid_until = now + now.saturating_sub(begun).saturating_mul(VALID_TIMES).max(valid_min);
         Some(Check::Done { error, valid_until })
     }

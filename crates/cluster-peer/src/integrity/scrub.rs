@@ -1,7 +1,7 @@
 //! The scrub: reads and hashes all copies of this peer once per interval, slowly, in the listing order. Its position is
 //! stored, so a pass continues after a restart, with the pin that it was reading.
 
-use super::shell::TrackerShell;
+use super::Integrity;
 use async_trait::async_trait;
 use cluster_component::PAGE_MAX;
 use cluster_component::backoff::Backoff;
@@ -11,7 +11,6 @@ use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
-use cluster_core::tracker::machine::{Aim, read};
 use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Cid, Pin, ScrubProgress, Timestamp, TrackerStatus};
@@ -19,7 +18,6 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -93,30 +91,31 @@ fn paced(clock: Arc<dyn Clock>, bytes_per_second: u64) -> Pace {
     })
 }
 
-impl TrackerShell {
-    pub(super) fn scrub_progress(&self) -> ScrubProgress {
+impl Integrity {
+    pub(crate) fn scrub_progress(&self) -> ScrubProgress {
         let mut progress = ScrubProgress::default();
-        progress.is_enabled = !self.parts.scrub_interval.is_zero();
+        progress.is_enabled = !self.scrub_interval.is_zero();
         let Some(stored) = *self.scrub.stored.lock() else { return progress };
         progress.last_pass_at = stored.last.map(|(_, ended)| ended);
         progress.running_since = stored.current.map(|pass| pass.began_at);
         let pass = stored.current.or(stored.last.map(|(pass, _)| pass));
         (progress.pins, progress.bytes) = pass.map_or((0, 0), |pass| (pass.pins, pass.bytes));
-        progress.is_overdue = progress.is_enabled && stored.schedule(self.parts.scrub_interval).is_overdue(self.now());
+        progress.is_overdue =
+            progress.is_enabled && stored.schedule(self.scrub_interval).is_overdue(self.clock.now().wall);
         progress
     }
 
     /// Starts the scrub, unless it is switched off, and the passes out of turn.
     pub(super) fn start_scrubs(self: &Arc<Self>, tasks: &TaskScope) {
         let retries = Backoff::fixed(RETRY_AFTER);
-        tasks.spawn_worker("tracker-trace", &self.parts.clock, retries, Box::new(DamageSearch(Arc::clone(self))));
-        if !self.parts.scrub_interval.is_zero() {
-            let worker = RegularScrub { tracker: Arc::clone(self), pause: Duration::ZERO };
-            tasks.spawn_worker("tracker-scrub", &self.parts.clock, retries, Box::new(worker));
+        tasks.spawn_worker("tracker-trace", &self.clock, retries, Box::new(DamageSearch(Arc::clone(self))));
+        if !self.scrub_interval.is_zero() {
+            let worker = RegularScrub { integrity: Arc::clone(self), pause: Duration::ZERO };
+            tasks.spawn_worker("tracker-scrub", &self.clock, retries, Box::new(worker));
         }
     }
 
-    async fn trace_damage(self: &Arc<Self>) -> Result<(), TrackerError> {
+    async fn trace_damage(&self) -> Result<(), TrackerError> {
         let (pace, mut after) = (self.pace_of_pass(&self.load_scrub()?, TRACING_INTERVAL).await?, None);
         loop {
             let pins = blocking(|| self.state.page(after.as_ref(), PAGE_MAX))?;
@@ -130,14 +129,14 @@ impl TrackerShell {
     }
 
     /// Also returns how long to wait before the next call.
-    async fn scrub_if_due(self: &Arc<Self>) -> Result<(Step, Duration), TrackerError> {
+    async fn scrub_if_due(&self) -> Result<(Step, Duration), TrackerError> {
         let stored = self.load_scrub()?;
-        let wait = stored.schedule(self.parts.scrub_interval).wait(self.now());
+        let wait = stored.schedule(self.scrub_interval).wait(self.clock.now().wall);
         if stored.current.is_none() && !wait.is_zero() {
             return Ok((Step::Skipped, wait));
         }
         // Until then, the index does not say which pins this peer holds.
-        if !self.compared.load(Ordering::Acquire) {
+        if !self.index()?.is_complete() {
             return Ok((Step::Skipped, Duration::from_secs(1)));
         }
         self.scrub_pass(stored).await?;
@@ -150,7 +149,7 @@ impl TrackerShell {
         }
         // With an invalid row, the scrub starts over.
         let row = ROW.get(&*self.durable)?;
-        let stored = row.unwrap_or(Stored { since: self.now(), last: None, current: None });
+        let stored = row.unwrap_or(Stored { since: self.clock.now().wall, last: None, current: None });
         self.save_scrub(stored);
         Ok(stored)
     }
@@ -158,17 +157,17 @@ impl TrackerShell {
     /// Stores the state. If that fails, the scrub continues, and repeats some work after a restart.
     fn save_scrub(&self, stored: Stored) {
         *self.scrub.stored.lock() = Some(stored);
-        self.parts.metrics.last_scrub.set(stored.last.map_or(0, |(_, ended)| ended.unix_secs()));
+        self.metrics.last_scrub.set(stored.last.map_or(0, |(_, ended)| ended.unix_secs()));
         if let Err(error) = ROW.set(&*self.durable, Some(&stored)) {
             tracing::warn!(%error, "cannot store the position of the scrub");
         }
     }
 
-    async fn scrub_pass(self: &Arc<Self>, stored: Stored) -> Result<(), TrackerError> {
-        let mut pass = stored.current.unwrap_or(Pass { began_at: self.now(), after: None, pins: 0, bytes: 0 });
+    async fn scrub_pass(&self, stored: Stored) -> Result<(), TrackerError> {
+        let mut pass =
+            stored.current.unwrap_or(Pass { began_at: self.clock.now().wall, after: None, pins: 0, bytes: 0 });
         self.save_scrub(Stored { current: Some(pass), ..stored });
-        let (pace, mut saved_at) =
-            (self.pace_of_pass(&stored, self.parts.scrub_interval).await?, self.parts.clock.now().mono);
+        let (pace, mut saved_at) = (self.pace_of_pass(&stored, self.scrub_interval).await?, self.clock.now().mono);
         loop {
             let pins = blocking(|| self.state.page(pass.after.as_ref(), PAGE_MAX))?;
             if pins.is_empty() {
@@ -180,30 +179,30 @@ impl TrackerShell {
                 }
                 pass.after = Some(pin.cid);
                 *self.scrub.stored.lock() = Some(Stored { current: Some(pass), ..stored });
-                if self.parts.clock.now().mono >= saved_at + SAVE_EVERY {
+                if self.clock.now().mono >= saved_at + SAVE_EVERY {
                     self.save_scrub(Stored { current: Some(pass), ..stored });
-                    saved_at = self.parts.clock.now().mono;
+                    saved_at = self.clock.now().mono;
                 }
             }
             pace(COPY_BYTES).await;
         }
         tracing::info!(pins = pass.pins, bytes = pass.bytes, "the scrub has checked all copies of this peer");
-        self.save_scrub(Stored { last: Some((pass, self.now())), current: None, ..stored });
+        self.save_scrub(Stored { last: Some((pass, self.clock.now().wall)), current: None, ..stored });
         Ok(())
     }
 
     async fn pace_of_pass(&self, stored: &Stored, interval: Duration) -> Result<Pace, TrackerError> {
-        let size = self.parts.connector.repo_stat().await.map_or(0, |stat| stat.repo_size);
+        let size = self.connector.repo_stat().await.map_or(0, |stat| stat.repo_size);
         // Blocks that several pins share are read for each of them.
         let bytes = stored.last.map_or(0, |(pass, _)| pass.bytes).max(size);
         let rate = stored.schedule(interval).bytes_per_second(bytes, self.state.len()?);
-        Ok(paced(Arc::clone(&self.parts.clock), rate))
+        Ok(paced(Arc::clone(&self.clock), rate))
     }
 
     /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is
     /// down.
-    async fn scrub_pin(self: &Arc<Self>, listed: &Pin, pace: &Pace) -> Result<Option<u64>, TrackerError> {
-        if !matches!(self.aim(listed), Aim::Pinned(_)) {
+    async fn scrub_pin(&self, listed: &Pin, pace: &Pace) -> Result<Option<u64>, TrackerError> {
+        if !self.index()?.is_own(listed) {
             return Ok(None);
         }
         pace(COPY_BYTES).await;
@@ -214,27 +213,25 @@ impl TrackerShell {
                 Ok(verified) => return Ok(verified.map(|verified| verified.bytes)),
                 Err(error) => error,
             };
-            attempts += u32::from(self.parts.connector.id().await.is_ok());
+            attempts += u32::from(self.connector.id().await.is_ok());
             if attempts == ATTEMPTS_MAX {
                 self.note_damage(&[pin.cid], &format!("it cannot be read: {error}"));
                 break;
             }
-            sleep(&*self.parts.clock, RETRY_AFTER).await;
+            sleep(&*self.clock, RETRY_AFTER).await;
         }
         Ok(None)
     }
 
     /// Returns a pin if this peer should hold it and has pinned it. A damaged copy is left to its repair, which ends
     /// with a check.
-    pub(super) async fn pin_with_copy(self: &Arc<Self>, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
-        let both = self.read_about(*cid, |this, cid| Ok((this.pin_if_readable(cid)?, read(&*this.parts.store, cid)?)));
-        let (pin, row) = both.await?;
-        let Some(pin) = pin.filter(|pin| matches!(self.aim(pin), Aim::Pinned(_))) else { return Ok(None) };
+    pub(super) async fn pin_with_copy(&self, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
+        let (Some(pin), row) = self.own_pin_and_row(*cid).await? else { return Ok(None) };
         let has_copy = match row.map(|row| row.status) {
             Some(TrackerStatus::PINNED) => true,
             // A pin is also queued after each of its changes.
             Some(TrackerStatus::PIN_QUEUED) | None => {
-                self.parts.connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth))
+                self.connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth))
             }
             Some(_) => false,
         };
@@ -244,18 +241,18 @@ impl TrackerShell {
 
 /// Runs a pass whenever one is due.
 struct RegularScrub {
-    tracker: Arc<TrackerShell>,
+    integrity: Arc<Integrity>,
     pause: Duration,
 }
 
 #[async_trait]
 impl Worker for RegularScrub {
     async fn wait(&mut self) {
-        sleep(&*self.tracker.parts.clock, self.pause.min(WAIT_MAX)).await;
+        sleep(&*self.integrity.clock, self.pause.min(WAIT_MAX)).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        let (step, pause) = self.tracker.scrub_if_due().await?;
+        let (step, pause) = self.integrity.scrub_if_due().await?;
         self.pause = pause;
         Ok(step)
     }
@@ -266,14 +263,14 @@ impl Worker for RegularScrub {
 }
 
 /// Checks all copies out of turn, whenever the connector cannot name the pins of damaged blocks.
-struct DamageSearch(Arc<TrackerShell>);
+struct DamageSearch(Arc<Integrity>);
 
 #[async_trait]
 impl Worker for DamageSearch {
     async fn wait(&mut self) {
         self.0.scrub.untraced.notified().await;
         // What is found together needs only one pass.
-        sleep(&*self.0.parts.clock, RETRY_AFTER).await;
+        sleep(&*self.0.clock, RETRY_AFTER).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {

@@ -1,17 +1,17 @@
 //! The checks that a user asks for: at once, without pauses, and until damaged copies are repaired or a repair has
 //! failed.
 
+use super::Integrity;
 use super::damage::describe;
-use super::shell::TrackerShell;
+use super::{Index, stopped};
 use cluster_component::component::Pace;
 use cluster_component::errors::TrackerError;
 use cluster_component::ports::sleep;
-use cluster_component::tasks::blocking;
+use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_core::tracker::machine::{Aim, Event, read};
+use cluster_core::tracker::machine::Event;
 use cluster_core::tracker::row::Row;
 use cluster_types::integrity::{CheckResult, CopyCheck, DAMAGED};
-use cluster_types::store::StoreError;
 use cluster_types::{Cid, TrackerStatus};
 use futures::channel::mpsc::{Sender, channel};
 use futures::{FutureExt, SinkExt, StreamExt, TryStreamExt, stream};
@@ -50,11 +50,15 @@ async fn send(reports: &mut Reports, report: CopyCheck) -> Result<(), Stop> {
     reports.send(Ok(report)).await.map_err(|_| Stop::Unread)
 }
 
-impl TrackerShell {
+impl Integrity {
     /// Checks the copies of these pins, or all copies if there are no CIDs. The checks end when the stream is dropped.
-    pub(super) fn verify(self: Arc<Self>, cids: Vec<Cid>) -> PageStream<CopyCheck, TrackerError> {
+    pub(crate) fn verify(
+        self: Arc<Self>,
+        tasks: Option<TaskScope>,
+        cids: Vec<Cid>,
+    ) -> PageStream<CopyCheck, TrackerError> {
         let (mut tx, rx) = channel(PAGE_MAX);
-        let Some(tasks) = self.tasks() else { return stream::iter([Err(stopped())]).boxed() };
+        let Some(tasks) = tasks else { return stream::iter([Err(stopped().into())]).boxed() };
         let (is_done, done) = futures::channel::oneshot::channel();
         tasks.spawn_until_stopped("tracker-verify", async move {
             let bytes = Arc::new(AtomicU64::new(0));
@@ -70,19 +74,20 @@ impl TrackerShell {
             let _unread = is_done.send(());
         });
         // A peer that stops must not seem to have checked everything.
-        let cut_off = stream::once(done).filter_map(|done| std::future::ready(done.err().map(|_| Err(stopped()))));
+        let cut_off =
+            stream::once(done).filter_map(|done| std::future::ready(done.err().map(|_| Err(stopped().into()))));
         rx.chain(cut_off).try_ready_chunks(PAGE_MAX).flat_map(pages_of).boxed()
     }
 
     fn report(&self, cid: Option<Cid>, result: CheckResult, bytes: u64, error: String) -> CopyCheck {
-        let mut report = CopyCheck::new(self.parts.me, cid, result);
+        let mut report = CopyCheck::new(self.me, cid, result);
         (report.bytes, report.error) = (bytes, error);
         report
     }
 
     async fn report_progress(&self, bytes: &AtomicU64, mut reports: Reports) -> Result<(), Stop> {
         loop {
-            sleep(&*self.parts.clock, PROGRESS_EVERY).await;
+            sleep(&*self.clock, PROGRESS_EVERY).await;
             let report = self.report(None, CheckResult::Progress, bytes.load(Ordering::Relaxed), String::new());
             send(&mut reports, report).await?;
         }
@@ -100,7 +105,7 @@ impl TrackerShell {
             std::future::ready(()).boxed()
         });
         let check = |cid| Arc::clone(self).verify_one(cid, Arc::clone(&count));
-        let mut checks = Arc::clone(self).own_pins(cids).map_ok(check).try_buffer_unordered(VERIFIED_AT_ONCE);
+        let mut checks = self.own_pins(self.index()?, cids).map_ok(check).try_buffer_unordered(VERIFIED_AT_ONCE);
         let mut repairs = Vec::new();
         while let Some(check) = checks.try_next().await? {
             let Some((mut report, attempts)) = check else { continue };
@@ -116,12 +121,12 @@ impl TrackerShell {
     }
 
     /// These CIDs, or if there are none, those of all pins that this peer should hold.
-    fn own_pins(self: Arc<Self>, cids: Vec<Cid>) -> stream::BoxStream<'static, Result<Cid, TrackerError>> {
+    fn own_pins(&self, index: Arc<dyn Index>, cids: Vec<Cid>) -> stream::BoxStream<'static, Result<Cid, TrackerError>> {
         if !cids.is_empty() {
             return stream::iter(cids).map(Ok).boxed();
         }
         let pages = Arc::clone(&self.state).list().map_ok(move |page| {
-            let own = page.iter().filter(|pin| matches!(self.aim(pin), Aim::Pinned(_)));
+            let own = page.iter().filter(|pin| index.is_own(pin));
             stream::iter(own.map(|pin| Ok(pin.cid)).collect::<Vec<_>>())
         });
         pages.map_err(TrackerError::from).try_flatten().boxed()
@@ -141,12 +146,11 @@ impl TrackerShell {
                 Err(error) => report(CheckResult::Failed, 0, error.to_string()),
             });
         }
-        let both = self.read_about(cid, |this, cid| Ok((this.pin_if_readable(cid)?, read(&*this.parts.store, cid)?)));
-        let (pin, row) = both.await?;
+        let (pin, row) = self.own_pin_and_row(cid).await?;
         Ok(match row {
-            _ if !pin.is_some_and(|pin| matches!(self.aim(&pin), Aim::Pinned(_))) => None,
+            _ if pin.is_none() => None,
             Some(row) if row.is_damaged() => {
-                self.apply([Event::Recover(cid)])?;
+                blocking(|| self.index()?.take(vec![Event::Recover(cid)]))?;
                 Some((self.report(Some(cid), CheckResult::Repairing, 0, row.error), row.attempts))
             }
             Some(row) if row.has_failed() => report(CheckResult::Missing, 0, row.error),
@@ -157,9 +161,9 @@ impl TrackerShell {
     /// Reports each repair when it has succeeded, or when one more attempt has failed.
     async fn await_repairs(&self, mut repairs: Vec<(Cid, u32)>, reports: &mut Reports) -> Result<(), Stop> {
         while !repairs.is_empty() {
-            sleep(&*self.parts.clock, LOOK_EVERY).await;
+            sleep(&*self.clock, LOOK_EVERY).await;
             let rows: Vec<Option<Row>> =
-                blocking(|| repairs.iter().map(|(cid, _)| read(&*self.parts.store, cid)).collect::<Result<_, _>>())?;
+                blocking(|| repairs.iter().map(|(cid, _)| self.index()?.row(cid)).collect::<Result<_, _>>())?;
             for ((cid, attempts), row) in std::mem::take(&mut repairs).into_iter().zip(rows) {
                 let (result, error) = match row {
                     Some(row) if row.is_damaged() && row.attempts <= attempts => {
@@ -177,10 +181,6 @@ impl TrackerShell {
         }
         Ok(())
     }
-}
-
-fn stopped() -> TrackerError {
-    StoreError::Closed("the peer is starting or stopping".into()).into()
 }
 
 /// The reports before an error, and then the error.
