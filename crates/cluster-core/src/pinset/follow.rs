@@ -4,9 +4,13 @@ use super::following::Version;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, Pin, Purpose, Requests, Timestamp};
+use std::time::Duration;
 
 /// A version that nobody has fetched is given up when it has this many successors.
 const UNFETCHED_MAX: usize = 3;
+
+/// How long a resolver can keep an answer. Few names ask for more.
+const CACHED_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How much of a version the peers hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +38,15 @@ impl Copies {
         let is_known = copies.iter().all(|copy| copy.state.is_answer());
         if is_known && holders.all(is_unfetched) { Self::Unfetched } else { Self::Partial }
     }
+}
+
+/// Whether a version can come from an outdated answer: a peer has taken over the lookups, and has at once got other
+/// content than the peer before it. A cache can still have what the name was before. Such a version replaces none.
+#[must_use]
+pub fn is_doubtful((_, version): &(Pin, Followed), (pin_before, before): &(Pin, Followed), now: Timestamp) -> bool {
+    // A client that follows the name again for the same content skips a number.
+    let is_next = version.version <= before.version.saturating_add(1);
+    is_next && version.by != before.by && now.saturating_since(pin_before.timestamp) < CACHED_MAX
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later

@@ -11,11 +11,11 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::follow;
+use cluster_core::pinset::follow::{self, Copies};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -73,7 +73,7 @@ impl MainCluster {
         if self.following(path)?.is_stopped() {
             return self.remove_late(path).await.map(drop);
         }
-        self.remove_superseded(path).await?;
+        self.remove_superseded(path, resolved.is_ok()).await?;
         Ok(resolved.map(drop)?)
     }
 
@@ -146,15 +146,22 @@ impl MainCluster {
         Ok(!others.is_empty())
     }
 
-    async fn remove_superseded(&self, path: &str) -> Result<(), ClusterError> {
+    /// `is_current`: the name has just resolved to the latest version.
+    async fn remove_superseded(&self, path: &str, is_current: bool) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
         let keep = versions.first().map_or(usize::MAX, |(_, latest)| latest.keep as usize);
         if versions.len() <= keep {
             return Ok(());
         }
         let mut copies = Vec::new();
-        for (pin, _) in &versions {
-            copies.push(self.copies_of(pin).await?);
+        // Only an answer shows that a cache has had its time.
+        let now = if is_current { self.parts.clock.now().wall } else { Timestamp::ZERO };
+        for (at, version) in versions.iter().enumerate() {
+            let is_doubtful = versions.get(at + 1).is_some_and(|before| follow::is_doubtful(version, before, now));
+            copies.push(match self.copies_of(&version.0).await? {
+                Copies::Complete if is_doubtful => Copies::Partial,
+                copies => copies,
+            });
         }
         let superseded = identities(&versions).into_iter().zip(follow::superseded(&copies, keep));
         let superseded: Vec<Version> = superseded.filter(|(_, goes)| *goes).map(|(version, _)| version).collect();

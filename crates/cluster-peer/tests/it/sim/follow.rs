@@ -58,7 +58,9 @@ fn other_peers_follow_the_name_while_the_first_is_absent() {
     point(&cluster, &[1, 2], 3);
     cluster.run(60);
 
-    assert_eq!(pinned(&cluster), [3]);
+    assert_eq!(pinned(&cluster), [1, 3]);
+    point(&cluster, &[1, 2], 2);
+    assert_eq!(pinned(&cluster), [2], "a change that the same peer sees is real");
 }
 
 #[test]
@@ -205,7 +207,8 @@ fn a_lookup_does_not_undo_the_options_with_which_a_client_follows_the_name_again
             follow(at, "new");
 
             point(&cluster, &[0, 1, 2], 2);
-            assert_eq!(pinned(&cluster), [2]);
+            // The first version stays for a day if another peer has made the second.
+            assert!(pinned(&cluster).ends_with(&[2]) && (resolved == 2 && at != 0 || cluster.stored(1, 1).is_none()));
             assert_eq!(cluster.stored(1, 2).expect("pinned").options.name, "new", "{raft} {resolved} {millis}");
         }
     }
@@ -496,7 +499,7 @@ fn other_peers_follow_the_name_when_the_first_becomes_a_follower() {
     point(&cluster, &[0, 1, 2], 3);
     cluster.run(60);
 
-    assert_eq!(pinned(&cluster), [3]);
+    assert_eq!(pinned(&cluster), [1, 3]);
 }
 
 #[test]
@@ -529,5 +532,19 @@ fn other_peers_follow_the_name_while_the_daemon_of_the_first_is_down() {
     point(&cluster, &[1, 2], 3);
     cluster.run(120);
 
-    assert_eq!(pinned(&cluster), [3]);
+    assert_eq!(pinned(&cluster), [1, 3]);
+}
+
+#[test]
+fn the_outdated_answer_of_a_peer_that_takes_over_removes_no_version() {
+    let mut cluster = following();
+    point(&cluster, &[0], 2);
+    assert_eq!(pinned(&cluster), [2]);
+
+    cluster.crash(0);
+    cluster.run(600);
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    point(&cluster, &[1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
 }
