@@ -225,9 +225,11 @@ impl Embedded {
     /// became garbage after it began.
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         let turn = Arc::clone(&self.node.own.removing).lock_owned().await;
+        // An upload can lose its lease while the roots are listed, and be too late for that list.
+        let lease = self.node.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
         let spared = self.spared().await?;
         let collected = self.node.blocking(move |node| {
-            let _turn = turn;
+            let _held = (turn, lease);
             node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
             let collected = node.store.collect(|root| {
                 node.roots(root)?;
@@ -354,7 +356,6 @@ impl IpfsConnector for Embedded {
             let text = "ipfs unpinning is disallowed by configuration on this peer";
             return Err(ConnectorError::Forbidden(text.into()));
         }
-        self.delivered.release(cid);
         let cid = *cid;
         let remove = move |node: &Node| {
             node.begin_grace(&cid)?;
@@ -362,6 +363,10 @@ impl IpfsConnector for Embedded {
             Ok::<_, BlockError>(node.pins.remove(&cid)?)
         };
         let was_pinned = self.node.blocking(remove).await?;
+        // A pin ends the lease of its upload. So one that is left is of a later upload, and this unpin is not meant for it.
+        if !was_pinned {
+            self.delivered.release(&cid);
+        }
         self.metrics.ipfs_pins.add(-i64::from(was_pinned));
         self.unpins.fetch_add(1, Ordering::Relaxed);
         Ok(())

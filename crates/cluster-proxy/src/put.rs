@@ -110,7 +110,7 @@ pub(super) async fn pin_stored(rpc: &Rpc, pin: Pin) -> Result<(), String> {
     if !pin.allocations.is_empty() && !pin.allocations.contains(&rpc.me()) {
         return Ok(());
     }
-    rpc.call::<IPFSConnector::PinStored>(Target::Local, pin).await.map_err(|error| error.message)
+    rpc.call::<IPFSConnector::PinStoredLocal>(Target::Local, pin).await.map_err(|error| error.message)
 }
 
 /// Pins the root in a line of the daemon's response to `dag import`. Other lines are passed on.

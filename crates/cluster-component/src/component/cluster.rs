@@ -108,11 +108,12 @@ pub trait Copies: Send + Sync + 'static {
     /// Collects garbage at this peer.
     async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError>;
 
-    /// Learns that the daemon protects an upload, whose pin may never arrive here. By default it does nothing.
+    /// Learns that the daemon protects an upload, whose pin may never arrive here. `is_remote`: another peer has made
+    /// that pin. By default it does nothing.
     ///
     /// # Errors
     /// When the store fails.
-    fn note_upload(&self, _cid: &Cid) -> Result<(), ClusterError> {
+    fn note_upload(&self, _cid: &Cid, _is_remote: bool) -> Result<(), ClusterError> {
         Ok(())
     }
 

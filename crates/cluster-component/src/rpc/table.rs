@@ -408,7 +408,12 @@ rpc_table! {
         Trusted unary CheckStored (PinOf) -> () = |c, pin| c.connector.check_stored(&pin);
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
         Trusted unary PinStored (PinOf) -> () = |c, pin| async move {
-            c.copies.note_upload(&pin.cid)?;
+            c.copies.note_upload(&pin.cid, true)?;
+            c.connector.pin_stored(&pin).await.map_err(ClusterError::from)
+        };
+        /// The same, for a pin that this peer has made. The reference does not have it.
+        Closed unary PinStoredLocal (PinOf) -> () = |c, pin| async move {
+            c.copies.note_upload(&pin.cid, false)?;
             c.connector.pin_stored(&pin).await.map_err(ClusterError::from)
         };
         /// When a pinned root was announced in the DHT. The reference does not have it.

@@ -61,7 +61,7 @@ impl Blockstore {
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Collected, BlockError> {
         let _one_at_a_time = self.collecting.lock();
-        let _lease = self.leases.begin_with_all(self.end());
+        let _lease = self.lease_all();
         self.check_segments()?;
         self.index_unindexed()?;
         let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
@@ -85,7 +85,7 @@ impl Blockstore {
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Vec<Cid>, BlockError> {
         let _one_at_a_time = self.collecting.lock();
-        let _lease = self.leases.begin_with_all(self.end());
+        let _lease = self.lease_all();
         let sweep = |live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>| {
             let keys: BTreeMap<Vec<u8>, Key> = cids.iter().map(|cid| (cid.hash().to_bytes(), *cid.hash())).collect();
             let rows = keys.into_values().filter_map(|key| Some(self.index.get(&key).transpose()?.map(|at| (key, at))));

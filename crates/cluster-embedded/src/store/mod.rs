@@ -126,6 +126,11 @@ impl Blockstore {
         self.leases.begin_below(root)
     }
 
+    /// Begins a lease that also protects what the present ones do, apart from DAGs below a root.
+    pub(crate) fn lease_all(&self) -> Lease {
+        self.leases.begin_with_all(self.end())
+    }
+
     /// Exchanges a lease for one that protects only these of its blocks.
     pub(crate) fn narrow(&self, _wide: Lease, blocks: NamedBlocks) -> Lease {
         self.leases.begin_named(blocks)

@@ -640,6 +640,19 @@ async fn blocks_from_another_peer_wait_for_their_pin_and_protect_no_others() {
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), sent.len());
 }
 
+#[tokio::test]
+async fn the_unpin_of_an_earlier_pin_leaves_the_blocks_that_were_sent_again() {
+    let made = node_with(EmbeddedConfig::default(), None, None);
+    let (root, blocks) = file(&bytes(34, 600_000));
+    made.node.block_put(stream_of(&blocks)).await.expect("stored");
+    made.node.pin(&recursive(root), None).await.expect("pinned");
+
+    made.node.block_put(stream_of(&blocks)).await.expect("stored");
+    made.node.unpin(&root).await.expect("unpinned");
+
+    assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
+}
+
 async fn hours_until_empty(
     node: &cluster_embedded::Embedded,
     clock: &cluster_testkit::ManualClock,

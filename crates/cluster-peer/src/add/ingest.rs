@@ -169,7 +169,11 @@ pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Ori
             }
             continue;
         }
-        match rpc.call::<IPFSConnector::PinStored>(target, pin.clone()).await {
+        let protected = match peer == rpc.me() {
+            true => rpc.call::<IPFSConnector::PinStoredLocal>(target, pin.clone()).await,
+            false => rpc.call::<IPFSConnector::PinStored>(target, pin.clone()).await,
+        };
+        match protected {
             Ok(()) => return Ok(()),
             // Peers of the reference and of earlier versions do not have the call.
             Err(error) if error.is_unknown_call() => is_left_to_tracker = true,

@@ -1,20 +1,25 @@
 //! Uploads that the daemon protects before the tracker has recorded their pins. If such a pin is removed first, the tracker
 //! never learns of it. So each has a row, until this peer has the pin or knows that no member has.
 //!
+//! If another peer has made the pin, a pin here can also be an earlier one, whose removal is still on its way. So garbage
+//! collection keeps such an upload for as long as it has its row.
+//!
 //! ```text
-//! peer   "upload/" sort key  → when it was uploaded last, in Unix nanoseconds
+//! peer   "upload/" sort key  → when it was uploaded last, in Unix nanoseconds │ 1, if another peer has made a pin
 //! ```
 
 use super::MainCluster;
 use async_trait::async_trait;
-use cluster_component::PAGE_MAX;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
+use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::Cid;
-use cluster_types::store::{Batch, DatastoreReadExt, Table};
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use futures::{StreamExt, stream};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,59 +33,110 @@ fn key(cid: &Cid) -> Vec<u8> {
     [PREFIX, &cid.sort_key()].concat()
 }
 
+/// The value of a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Upload {
+    at: i64,
+    is_remote: bool,
+}
+
+impl Upload {
+    fn read(row: &[u8]) -> Self {
+        Self { at: row.first_chunk().map_or(0, |at| i64::from_be_bytes(*at)), is_remote: row.len() > 8 }
+    }
+
+    fn row(self) -> Vec<u8> {
+        self.at.to_be_bytes().into_iter().chain(self.is_remote.then_some(1)).collect()
+    }
+}
+
+fn page(store: &dyn Datastore, after: Option<Cid>) -> Result<Vec<(Cid, Upload)>, StoreError> {
+    let after = after.as_ref().map_or_else(|| PREFIX.to_vec(), key);
+    let rows = blocking(|| store.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX))?;
+    let read = |(key, row)| Some((Cid::from_sort_key(<[u8]>::strip_prefix(key, PREFIX)?).ok()?, Upload::read(row)));
+    Ok(rows.iter().map(|(key, row)| (&key[..], &row[..])).filter_map(read).collect())
+}
+
 impl MainCluster {
     /// Remembers an upload durably. Even a pin that this peer has can be removed while it is down.
-    pub(super) fn note_early_upload(&self, cid: &Cid) -> Result<(), ClusterError> {
+    pub(super) fn note_early_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
+        let store = &*self.parts.store;
         blocking(|| {
+            let one_at_a_time = self.noting_uploads.lock();
+            let is_remote =
+                is_remote || store.get(Table::Peer, &key(cid))?.is_some_and(|row| Upload::read(&row).is_remote);
             let mut batch = Batch::new();
-            batch.put(Table::Peer, key(cid), self.parts.clock.now().wall.unix_nanos().to_be_bytes().to_vec());
-            self.parts.store.write(batch)?;
-            Ok(self.parts.store.sync()?)
+            batch.put(Table::Peer, key(cid), Upload { at: self.parts.clock.now().wall.unix_nanos(), is_remote }.row());
+            store.write(batch)?;
+            drop(one_at_a_time);
+            Ok(store.sync()?)
         })
+    }
+
+    /// The uploads that garbage collection must keep.
+    pub(super) fn awaited_uploads(&self) -> PageStream<Cid, ClusterError> {
+        let pages = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {
+            let rows = page(&*store, after)?;
+            let remote = rows.iter().filter(|(_, upload)| upload.is_remote).map(|(cid, _)| *cid);
+            Ok(rows.last().map(|(last, _)| (remote.collect(), (store, Some(*last)))))
+        });
+        pages.boxed()
     }
 
     fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
     }
 
-    /// Any member can be the only one that has a pin. With raft, all can lack the end of the log until there is a leader.
-    async fn is_pinset_same_at_all(&self) -> Result<bool, ClusterError> {
-        self.parts.consensus.wait_for_sync().await?;
-        Ok(self.health.is_pinset_same_at(self.roster.voters().await?).await)
-    }
-
     /// Hands the uploads to the tracker, which unpins those that this peer need not hold.
     pub(super) async fn settle_early_uploads(&self) -> Result<(), ClusterError> {
         let store = &*self.parts.store;
-        let now = self.parts.clock.now().wall.unix_nanos();
-        let age = |at: &[u8]| Duration::from_nanos(now.abs_diff(at.try_into().map_or(0, i64::from_be_bytes)));
-        let is_old = |at: &[u8]| age(at) > TRACKED_WITHIN;
-        let mut after = PREFIX.to_vec();
+        let mut after = None;
         loop {
-            let page = blocking(|| store.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX))?;
-            let rows =
-                page.iter().filter_map(|(key, at)| Some((Cid::from_sort_key(key.strip_prefix(PREFIX)?).ok()?, at)));
-            let rows = Vec::from_iter(rows);
+            let mut rows = page(store, after)?;
             let Some((last, _)) = rows.last() else { return Ok(()) };
-            after = key(last);
-            let has_absent = blocking(|| rows.iter().any(|(cid, _)| self.is_allocated_here(cid) != Ok(true)));
-            let is_agreed = has_absent && self.is_pinset_same_at_all().await?;
-            let mut settled = Vec::new();
-            let mut batch = Batch::new();
+            after = Some(*last);
+            let settled = self.settled_uploads(&rows).await?;
+            rows.retain(|(cid, _)| settled.contains(cid));
+            let is_repeated = |(cid, upload): &(Cid, Upload)| {
+                !store.get(Table::Peer, &key(cid)).is_ok_and(|row| row.is_some_and(|row| Upload::read(&row) == *upload))
+            };
+            blocking(|| rows.retain(|row| !is_repeated(row)));
+            self.parts.tracker.release(rows.iter().map(|(cid, _)| *cid).collect()).await?;
             blocking(|| {
-                for (cid, at) in rows {
-                    let is_repeated = store.get(Table::Peer, &key(&cid))?.as_deref() != Some(&at[..]);
-                    let is_settled = if self.is_allocated_here(&cid)? { is_old(at) } else { is_agreed };
-                    if is_settled && !is_repeated {
-                        settled.push(cid);
-                        batch.delete(Table::Peer, key(&cid));
-                    }
-                }
-                Ok::<_, ClusterError>(())
+                let _one_at_a_time = self.noting_uploads.lock();
+                let mut batch = Batch::new();
+                rows.iter().filter(|row| !is_repeated(row)).for_each(|(cid, _)| batch.delete(Table::Peer, key(cid)));
+                store.write(batch)
             })?;
-            self.parts.tracker.release(settled).await?;
-            blocking(|| store.write(batch))?;
         }
+    }
+
+    /// Any member can be the only one that has a pin, so all must agree that this peer need not hold an upload.
+    async fn settled_uploads(&self, rows: &[(Cid, Upload)]) -> Result<BTreeSet<Cid>, ClusterError> {
+        let now = self.parts.clock.now().wall.unix_nanos();
+        let (mut held, mut absent) = (Vec::new(), Vec::new());
+        blocking(|| {
+            for (cid, upload) in rows {
+                if !self.is_allocated_here(cid)? {
+                    absent.push(*cid);
+                } else if Duration::from_nanos(now.abs_diff(upload.at)) > TRACKED_WITHIN {
+                    held.push(*cid);
+                }
+            }
+            Ok::<_, ClusterError>(())
+        })?;
+        let mut settled = BTreeSet::new();
+        // Without an answer, they wait for the next round.
+        if !held.is_empty() {
+            let confirmed = self.planner.confirmed(&held).await.unwrap_or_default();
+            blocking(|| settled.extend(confirmed.into_iter().filter(|cid| self.is_allocated_here(cid) == Ok(true))));
+        }
+        if !absent.is_empty() {
+            // A pin that has just arrived can be an earlier one.
+            let agreed = self.planner.unanimous(&absent).await?;
+            blocking(|| settled.extend(agreed.into_iter().filter(|cid| self.is_allocated_here(cid) == Ok(false))));
+        }
+        Ok(settled)
     }
 
     pub(super) fn start_settling_uploads(self: &Arc<Self>, tasks: &TaskScope) {

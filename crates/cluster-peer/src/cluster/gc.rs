@@ -108,7 +108,8 @@ impl MainCluster {
     }
 
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
-    /// not confirm their copies, and the pinset from before a cleanup. A CID can come twice.
+    /// not confirm their copies, the pinset from before a cleanup, and uploads whose pins can be on their way. A CID can come
+    /// twice.
     pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_for_pinset().await?;
@@ -119,11 +120,14 @@ impl MainCluster {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
             });
+            let uploads = self.awaited_uploads();
             let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
-            Ok::<_, ClusterError>(lacking.chain(former).chain(unconfirmed).chain(stream::once(ready(Ok(unpinned)))))
+            // Uploads come first: by the time that one has lost its row, its pin is here.
+            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed);
+            Ok::<_, ClusterError>(lists.chain(stream::once(ready(Ok(unpinned)))))
         };
         stream::once(lists).try_flatten().boxed()
     }
@@ -196,7 +200,8 @@ impl MainCluster {
         for peer in witnesses.members.iter().filter_map(|id| id.parse::<PeerId>().ok()) {
             members.extend((!self.roster.has_left(&peer).await?).then_some(peer));
         }
-        if !self.health.is_pinset_same_at(members.clone()).await || !self.is_pinset_back(lost_at).await? {
+        let states = join_all(members.iter().map(|peer| self.health.compare_pinset(*peer))).await;
+        if states.iter().any(|state| *state != PinsetState::Same) || !self.is_pinset_back(lost_at).await? {
             return Ok(false);
         }
         let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);

@@ -245,8 +245,8 @@ impl Copies for MainCluster {
         self.gc_here().await
     }
 
-    fn note_upload(&self, cid: &Cid) -> Result<(), ClusterError> {
-        self.note_early_upload(cid)
+    fn note_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
+        self.note_early_upload(cid, is_remote)
     }
 
     async fn has_kept_pinset(&self, before: Timestamp) -> Result<bool, ClusterError> {

@@ -158,6 +158,8 @@ pub struct MainCluster {
     pins_indexed: Mutex<u64>,
     reads: SharedBlocking,
     overlaps: Mutex<Overlaps>,
+    /// Held while the rows of uploads are changed.
+    noting_uploads: Mutex<()>,
     /// Removals of peers that cannot drain themselves.
     replaced_peers: Mutex<Replaced>,
     /// Notified when there is a new one.
@@ -222,6 +224,7 @@ impl MainCluster {
             own_drain,
             reads: SharedBlocking::default(),
             overlaps: Mutex::default(),
+            noting_uploads: Mutex::default(),
             pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),
             replaces: Notify::new(),

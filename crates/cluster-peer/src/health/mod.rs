@@ -212,12 +212,6 @@ impl Health {
         Some(PinsetState::Differs)
     }
 
-    /// Whether all these peers have the pinset of this one.
-    pub(crate) async fn is_pinset_same_at(&self, peers: impl IntoIterator<Item = PeerId>) -> bool {
-        let states = join_all(peers.into_iter().map(|peer| self.compare_pinset(peer))).await;
-        states.iter().all(|state| *state == PinsetState::Same)
-    }
-
     pub(crate) fn report_pinset(&self) -> Result<PinsetReport, ClusterError> {
         let consensus = &self.consensus;
         let is_behind = consensus.is_catching_up() || !consensus.behind().is_zero();

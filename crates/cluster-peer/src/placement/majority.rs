@@ -2,12 +2,15 @@
 //! a partition has a majority, and any two majorities have a member in common.
 
 use super::Planner;
-use crate::census::CALL_TIMEOUT;
+use crate::census::{CALL_TIMEOUT, Question, all_of};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
+use cluster_component::tasks::blocking;
+use cluster_types::copies::CopyState;
 use cluster_types::{Cid, PeerId};
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 
 impl Planner {
@@ -62,5 +65,33 @@ impl Planner {
             return Err(ClusterError::NotReady("most members do not answer, so this peer removes no pins by itself"));
         }
         Ok(cids.iter().zip(votes).filter(|(_, votes)| quorum.is_reached_by(*votes)).map(|(cid, _)| *cid).collect())
+    }
+
+    /// Those of these CIDs for which all members answer, and have the same requests as this peer. Peers of the reference
+    /// and of earlier versions can only say whether they have a pin.
+    pub(crate) async fn unanimous(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
+        self.consensus.wait_for_sync().await?;
+        let own = &self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
+        let agrees = |peer: PeerId| async move {
+            if self.rpc.is_silent(&peer) {
+                return Vec::new();
+            }
+            let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
+            match in_time(&*self.clock, CALL_TIMEOUT, asking).await {
+                Some(Ok(theirs)) => own.iter().zip(&theirs).map(|(own, theirs)| own == theirs).collect(),
+                Some(Err(error)) if error.is_unknown_call() => {
+                    let tally = self.census.take(Question::Status, all_of([&peer], cids)).await;
+                    let is_same = |cid, state: CopyState| match state {
+                        CopyState::Unknown(_) | CopyState::Silent | CopyState::Refuses => false,
+                        _ => self.state.contains(cid) == Ok(state != CopyState::Unpinned),
+                    };
+                    blocking(|| cids.iter().map(|cid| tally.of(cid).iter().all(|it| is_same(cid, it.state))).collect())
+                }
+                Some(Err(_)) | None => Vec::new(),
+            }
+        };
+        let answers: Vec<Vec<bool>> = join_all(self.roster.voters().await?.into_iter().map(agrees)).await;
+        let is_agreed = |at: usize| answers.iter().all(|agrees| agrees.get(at) == Some(&true));
+        Ok(cids.iter().enumerate().filter(|(at, _)| is_agreed(*at)).map(|(_, cid)| *cid).collect())
     }
 }

@@ -238,3 +238,38 @@ fn sim_an_upload_whose_pin_never_arrives_stays_until_all_members_say_that_it_was
         assert!(!is_kept());
     }
 }
+
+#[test]
+fn sim_an_upload_outlives_an_older_removal_that_arrives_before_its_pin() {
+    let cluster = Cluster::of(3, &Setup { embeds: true, ..setup(1, 1) });
+    let blocks = file(0);
+    let pin = Pin { allocations: vec![cluster.id(0)], ..Pin::new(root(0), PinOptions::default()) };
+    let pin_at = |number| {
+        let pin = pin.clone();
+        cluster.ask(number, |c| async move { c.pin(pin).await }).expect("pinned");
+    };
+    let is_kept = || {
+        cluster.run(60);
+        collect(&cluster);
+        cluster.peers[0].node.as_ref().and_then(|node| node.has(&blocks)) == Some(true)
+    };
+    store(&cluster, 0, blocks.clone());
+    pin_at(0);
+    cluster.run(5);
+    let [holder, remover, uploader] = [0, 1, 2].map(|number| cluster.id(number));
+    cluster.net.partition(&[&[holder], &[remover], &[uploader]]);
+    cluster.ask(1, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
+    pin_at(2);
+    let (rpc, stored) = (cluster.peers[0].rpc().expect("it runs"), pin.clone());
+    cluster.ask(0, |_| async move { rpc.call::<IPFSConnector::PinStored>(Target::Local, stored).await }).expect("kept");
+
+    cluster.net.partition(&[&[holder, remover], &[uploader]]);
+    cluster.run(120);
+    assert!(is_kept() && !cluster.ask(0, |c| async move { c.pin_get(&root(0)).await }).is_ok());
+
+    cluster.net.heal();
+    cluster.run(120);
+    assert!(is_kept());
+    cluster.ask(1, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
+    assert!(!is_kept());
+}
