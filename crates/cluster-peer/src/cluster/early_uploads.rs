@@ -5,7 +5,7 @@
 //! collection keeps such an upload for as long as it has its row.
 //!
 //! ```text
-//! peer   "upload/" sort key  → when it was uploaded last, in Unix nanoseconds │ 1, if another peer has made a pin
+//! peer   "upload/" sort key  → when it was uploaded last, in Unix nanoseconds │ 1, if its pin can be on its way
 //! ```
 
 use super::MainCluster;
@@ -37,16 +37,16 @@ fn key(cid: &Cid) -> Vec<u8> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Upload {
     at: i64,
-    is_remote: bool,
+    is_awaited: bool,
 }
 
 impl Upload {
     fn read(row: &[u8]) -> Self {
-        Self { at: row.first_chunk().map_or(0, |at| i64::from_be_bytes(*at)), is_remote: row.len() > 8 }
+        Self { at: row.first_chunk().map_or(0, |at| i64::from_be_bytes(*at)), is_awaited: row.len() > 8 }
     }
 
     fn row(self) -> Vec<u8> {
-        self.at.to_be_bytes().into_iter().chain(self.is_remote.then_some(1)).collect()
+        self.at.to_be_bytes().into_iter().chain(self.is_awaited.then_some(1)).collect()
     }
 }
 
@@ -63,10 +63,11 @@ impl MainCluster {
         let store = &*self.parts.store;
         blocking(|| {
             let one_at_a_time = self.noting_uploads.lock();
-            let is_remote =
-                is_remote || store.get(Table::Peer, &key(cid))?.is_some_and(|row| Upload::read(&row).is_remote);
+            let was_awaited = store.get(Table::Peer, &key(cid))?.is_some_and(|row| Upload::read(&row).is_awaited);
+            // With raft, a pin of this peer's own can be on its way, too.
+            let is_awaited = is_remote || was_awaited || !self.is_allocated_here(cid)?;
             let mut batch = Batch::new();
-            batch.put(Table::Peer, key(cid), Upload { at: self.parts.clock.now().wall.unix_nanos(), is_remote }.row());
+            batch.put(Table::Peer, key(cid), Upload { at: self.parts.clock.now().wall.unix_nanos(), is_awaited }.row());
             store.write(batch)?;
             drop(one_at_a_time);
             Ok(store.sync()?)
@@ -77,8 +78,8 @@ impl MainCluster {
     pub(super) fn awaited_uploads(&self) -> PageStream<Cid, ClusterError> {
         let pages = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {
             let rows = page(&*store, after)?;
-            let remote = rows.iter().filter(|(_, upload)| upload.is_remote).map(|(cid, _)| *cid);
-            Ok(rows.last().map(|(last, _)| (remote.collect(), (store, Some(*last)))))
+            let awaited = rows.iter().filter(|(_, upload)| upload.is_awaited).map(|(cid, _)| *cid);
+            Ok(rows.last().map(|(last, _)| (awaited.collect(), (store, Some(*last)))))
         });
         pages.boxed()
     }

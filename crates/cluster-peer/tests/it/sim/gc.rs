@@ -265,7 +265,7 @@ fn sim_an_upload_outlives_an_older_removal_that_arrives_before_its_pin() {
 
     cluster.net.partition(&[&[holder, remover], &[uploader]]);
     cluster.run(120);
-    assert!(is_kept() && !cluster.ask(0, |c| async move { c.pin_get(&root(0)).await }).is_ok());
+    assert!(is_kept() && cluster.ask(0, |c| async move { c.pin_get(&root(0)).await }).is_err());
 
     cluster.net.heal();
     cluster.run(120);
