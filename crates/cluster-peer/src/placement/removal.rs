@@ -120,7 +120,8 @@ impl Planner {
                 continue;
             }
             count_waiting(waiting, "other peers are about to fetch them", pin.cid);
-            plan.allocations.push(peer);
+            // First, because allocations are cut at their end.
+            plan.allocations.insert(0, peer);
             moves.push((pin, plan.allocations));
         }
         self.log_with_majority(moves).await?;

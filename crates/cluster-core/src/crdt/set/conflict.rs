@@ -63,13 +63,21 @@ impl Row {
     /// The allocations that stay, if there are too many: the request that wanted them was removed. The reference keeps
     /// such allocations on purpose.
     fn cut_allocations(&self, cid: Cid) -> Option<Vec<PeerId>> {
-        let mut pin = match self.winners()[..] {
+        let winners = self.winners();
+        let mut pin = match winners[..] {
             [only] if is_element(only) => return None,
             [only] => Pin::from_proto(&only.value, Some(cid)).ok()?,
             _ => self.requests(cid).ok()?.pin()?,
         };
         let most = usize::try_from(pin.options.replication_factor_max).ok().filter(|most| *most > 0)?;
-        (pin.allocations.len() > most).then(|| pin.allocations.drain(..most).collect())
+        let is_allowed = |placement: &&Addition| {
+            let allowed = Pin::from_proto(&placement.value, Some(cid)).map(|it| it.options.replication_factor_max);
+            allowed.is_ok_and(|allowed| usize::try_from(allowed) == Ok(pin.allocations.len()))
+        };
+        if pin.allocations.len() <= most || winners.iter().filter(|winner| winner.owner.is_none()).any(is_allowed) {
+            return None;
+        }
+        Some(pin.allocations.drain(..most).collect())
     }
 
     /// A combination for exactly those requests whose highest version lacks something that another one has.

@@ -60,11 +60,21 @@ impl Step<'_> {
                 let before = peers(row);
                 row.0.retain(|addition| addition.owner.as_ref() != Some(&owner));
                 if peers(row) != before {
-                    self.place(row, cid, before);
+                    self.place(row, cid, before, 0);
                 }
             }
             Edit::By(_, edit) => self.edit_row(row, *edit),
-            Edit::Place(cid, peers) => self.place(row, cid, peers),
+            Edit::Place(cid, peers) => {
+                // More peers than the requests allow are meant, as while a holder is replaced. No cut must undo that.
+                let count = i32::try_from(peers.len()).unwrap_or(i32::MAX);
+                let most = row.requests(cid).ok().and_then(|all| Some(all.pin()?.options.replication_factor_max));
+                self.place(
+                    row,
+                    cid,
+                    peers,
+                    if most.is_some_and(|most| (1..count).contains(&most)) { count } else { 0 },
+                );
+            }
             Edit::Record(_, Some(value)) => self.replace(row, Some(Owner::SHARED), higher, value.into()),
             Edit::Unpin(_) | Edit::Record(_, None) => row.0.clear(),
         }
@@ -73,9 +83,11 @@ impl Step<'_> {
         }
     }
 
-    fn place(&mut self, row: &mut Row, cid: Cid, allocations: Vec<PeerId>) {
+    /// The placement can have `allowed` peers, whatever the requests say.
+    fn place(&mut self, row: &mut Row, cid: Cid, allocations: Vec<PeerId>, allowed: i32) {
         if row.has_request() {
-            let pin = Pin { allocations, ..Pin::new(cid, PinOptions::default()) };
+            let options = PinOptions { replication_factor_max: allowed, ..PinOptions::default() };
+            let pin = Pin { allocations, ..Pin::new(cid, options) };
             self.replace(row, None, row.height(), value_of(cid, &pin.to_proto()));
         }
     }

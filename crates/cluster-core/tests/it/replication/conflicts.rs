@@ -156,7 +156,8 @@ fn a_cut_that_nobody_has_fetched_ends_with_the_next_placement() {
     let (mut one, mut other) = pair(1);
     let mut untrusted = Peer::new(3);
     one.edit([request(version("ours", 0, 1))]);
-    one.edit([Edit::Place(numbered_cid(0), vec![id(8), id(9)])]);
+    one.edit([Edit::Request(Owner::user("ann"), version("hers", 0, 2))]);
+    one.edit([Edit::Place(numbered_cid(0), vec![id(8), id(9)]), Edit::Withdraw(numbered_cid(0), Owner::user("ann"))]);
     untrusted.pull(&mut one);
 
     other.pull(&mut one);
@@ -164,6 +165,18 @@ fn a_cut_that_nobody_has_fetched_ends_with_the_next_placement() {
     untrusted.pull(&mut other);
 
     assert_eq!(shown(&untrusted), shown(&other));
+}
+
+#[test]
+fn a_placement_with_more_peers_than_the_maximum_is_not_cut() {
+    let (mut one, mut other) = pair(1);
+    one.edit([request(version("ours", 0, 1))]);
+
+    one.edit([Edit::Place(numbered_cid(0), vec![id(0), id(9)])]);
+    exchange(&mut one, &mut other);
+
+    let wanted = Pin { allocations: vec![id(0), id(9)], ..version("ours", 0, 1) };
+    assert_eq!([&one, &other].map(shown), [Some(wanted.clone()), Some(wanted)]);
 }
 
 #[test]
