@@ -5,17 +5,17 @@
 use super::MainCluster;
 use crate::backoff::backoff_after;
 use crate::census::{Question, holders_of};
+use crate::drain::CommonPins;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
-use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::drain::pace::{Left, Pace};
 use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
-use cluster_types::{DrainProgress, DrainState, PeerId, Pin, TrackerStatus, Waiting};
+use cluster_types::{DrainProgress, DrainState, PeerId, Pin, Waiting};
 use futures::StreamExt;
 use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
@@ -63,13 +63,17 @@ impl MainCluster {
     }
 
     pub(super) fn start_replacements(self: &Arc<Self>, tasks: &TaskScope) {
-        let worker = Box::new(Replacements { cluster: Arc::clone(self), took: Duration::ZERO });
+        let worker =
+            Box::new(Replacements { cluster: Arc::clone(self), took: Duration::ZERO, common: BTreeMap::new() });
         tasks.spawn_worker("cluster-replace", &self.parts.clock, Backoff::new(ASKED_EVERY, RETRIED_WITHIN), worker);
     }
 
-    async fn replace_or_remove(&self, peer: PeerId) -> Result<(), ClusterError> {
-        let waiting = self.replace(peer).await?;
-        if waiting.is_empty() {
+    async fn replace_or_remove(&self, peer: PeerId, common: &mut CommonPins) -> Result<(), ClusterError> {
+        let mut waiting = self.replace(peer).await?;
+        let shared = common.check(self.drainer()).await?;
+        let pins = waiting.iter().map(|waiting| waiting.pins).sum::<u64>() + shared.pins;
+        waiting.extend(shared.waiting);
+        if pins == 0 {
             let _one_at_a_time = self.membership.lock().await;
             self.remove_at_once(peer, false).await?;
             self.replaced_peers().remove(&peer);
@@ -77,7 +81,7 @@ impl MainCluster {
         }
         let now = self.parts.clock.now().wall;
         if let Some((progress, pace)) = self.replaced_peers().get_mut(&peer) {
-            let left = Left { pins: waiting.iter().map(|waiting| waiting.pins).sum(), bytes: 0 };
+            let left = Left { pins, bytes: 0 };
             pace.measure(left);
             progress.pins_left = left.pins;
             progress.pins_done = pace.done().pins;
@@ -97,7 +101,6 @@ impl MainCluster {
                 self.count_unconfirmed(pins, &mut waiting).await;
             }
         }
-        self.count_common(peer, &mut waiting).await?;
         Ok(waiting)
     }
 
@@ -109,22 +112,6 @@ impl MainCluster {
             }
         }
     }
-
-    /// Counts the pins for every member that the others are still fetching, perhaps from this peer.
-    async fn count_common(&self, peer: PeerId, waiting: &mut Vec<Waiting>) -> Result<(), ClusterError> {
-        let on_its_way = TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING;
-        for other in self.roster.present().await?.into_iter().filter(|other| *other != peer) {
-            let mut pages = self.parts.rpc.patient().stream::<TrackerRpc::StatusAll>(Target::Peer(other), on_its_way);
-            while let Some(Ok(page)) = pages.next().await {
-                for info in page {
-                    if self.state.get(&info.cid)?.is_some_and(|pin| pin.is_everywhere()) {
-                        count_waiting(waiting, &format!("{} is fetching them", self.roster.name_of(&other)), info.cid);
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Carries out such removals.
@@ -132,6 +119,8 @@ struct Replacements {
     cluster: Arc<MainCluster>,
     /// The duration of the last round.
     took: Duration,
+    /// For each peer, what is left of the pins for all members.
+    common: BTreeMap<PeerId, CommonPins>,
 }
 
 #[async_trait]
@@ -149,8 +138,10 @@ impl Worker for Replacements {
         let peers: Vec<PeerId> = self.cluster.replaced_peers().keys().copied().collect();
         let mut outcome = Ok(());
         for peer in peers {
-            outcome = outcome.and(self.cluster.replace_or_remove(peer).await);
+            let common = self.common.entry(peer).or_insert_with(|| CommonPins::new(self.cluster.drainer(), peer));
+            outcome = outcome.and(self.cluster.replace_or_remove(peer, common).await);
         }
+        self.common.retain(|peer, _| self.cluster.replaced_peers().contains_key(peer));
         self.took = clock.now().mono.saturating_sub(begun);
         outcome.map(|()| Step::Done)
     }

@@ -1,4 +1,4 @@
-//! Checks, for a draining peer, that the other members also hold its pins that every member should hold.
+//! Checks, for a peer that leaves, that the other members also hold its pins that every member should hold.
 
 use super::Drainer;
 use crate::census::{Question, all_of};
@@ -7,7 +7,7 @@ use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
-use cluster_types::{Cid, Holding, PeerId, Pin, Placement, Waiting};
+use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use std::collections::BTreeSet;
@@ -20,7 +20,8 @@ const UNCONFIRMED_MAX: usize = 1_000;
 const GROUPS_AT_ONCE: usize = 20;
 
 /// Reads the pins that every member should hold, and remembers those that are not confirmed yet.
-pub(super) struct CommonPins {
+pub(crate) struct CommonPins {
+    leaving: PeerId,
     state: Arc<dyn StateRead>,
     changes: BoxStream<'static, PinsetChange>,
     /// The pins that were not read yet. `None` after the last one.
@@ -31,10 +32,10 @@ pub(super) struct CommonPins {
 
 /// What is left.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(crate) struct Shared {
     /// Pins that are not confirmed, and one for those that were not read yet.
-    pub(super) pins: u64,
-    pub(super) waiting: Vec<Waiting>,
+    pub(crate) pins: u64,
+    pub(crate) waiting: Vec<Waiting>,
 }
 
 fn everywhere(state: &Arc<dyn StateRead>) -> PageStream<Pin, StateError> {
@@ -42,16 +43,16 @@ fn everywhere(state: &Arc<dyn StateRead>) -> PageStream<Pin, StateError> {
 }
 
 impl CommonPins {
-    pub(super) fn new(drainer: Drainer<'_>) -> Self {
+    pub(crate) fn new(drainer: Drainer<'_>, leaving: PeerId) -> Self {
         let state = drainer.parts.consensus.state();
         let (changes, pages) = (drainer.parts.consensus.changes(), Some(everywhere(&state)));
         // These pins do not change when a peer drains, so the checks for an earlier drain must be excluded by its time.
         let occasion = drainer.parts.clock.now().wall.unix_nanos().cast_unsigned();
-        Self { state, changes, pages, unconfirmed: BTreeSet::new(), question: Question::Confirm(occasion) }
+        Self { leaving, state, changes, pages, unconfirmed: BTreeSet::new(), question: Question::Confirm(occasion) }
     }
 
     /// Asks the others about the next pins, and again about those that were not confirmed.
-    pub(super) async fn check(&mut self, drainer: Drainer<'_>) -> Result<Shared, ClusterError> {
+    pub(crate) async fn check(&mut self, drainer: Drainer<'_>) -> Result<Shared, ClusterError> {
         self.follow_changes();
         let mut shared = Shared::default();
         for _ in 0..GROUPS_AT_ONCE {
@@ -91,25 +92,26 @@ impl CommonPins {
         Ok(())
     }
 
-    /// Removes the pins that this peer does not hold itself, or that all others hold. Returns what the rest waits for.
+    /// Removes the pins that the leaving peer does not hold, or that all others hold. Returns what the rest waits for.
     async fn ask(&mut self, drainer: Drainer<'_>) -> Result<Vec<Waiting>, ClusterError> {
         let mut waiting = Vec::new();
         if self.unconfirmed.is_empty() {
             return Ok(waiting);
         }
         let cids: Vec<Cid> = self.unconfirmed.iter().copied().collect();
-        let own = drainer.parts.tracker.holds(cids).await;
+        let own = drainer.census.take(Question::Status, all_of([&self.leaving], &cids)).await;
+        let connector = (self.leaving == drainer.parts.rpc.me()).then_some(&*drainer.parts.connector);
         let draining = drainer.roster.draining();
         let mut others: Vec<PeerId> = drainer.roster.present().await?.into_iter().collect();
-        others.retain(|peer| !draining.contains(peer));
+        others.retain(|peer| *peer != self.leaving && !draining.contains(peer));
         let mut held = Vec::new();
-        for own in &own {
-            match may_hold(&*drainer.parts.connector, own).await {
-                Ok(true) => held.push(own.cid),
-                Ok(false) => drop(self.unconfirmed.remove(&own.cid)),
+        for (cid, own) in cids.iter().filter_map(|cid| Some((*cid, own.of(cid).first()?))) {
+            match may_hold(connector, &cid, own).await {
+                Ok(true) => held.push(cid),
+                Ok(false) => drop(self.unconfirmed.remove(&cid)),
                 Err(error) => {
-                    let reason = format!("cannot get their status from this peer's IPFS daemon: {error}");
-                    count_waiting(&mut waiting, &reason, own.cid);
+                    let reason = format!("cannot get their status from the peer's IPFS daemon: {error}");
+                    count_waiting(&mut waiting, &reason, cid);
                 }
             }
         }
@@ -145,17 +147,23 @@ fn obstacle(copy: &PeerCopy) -> String {
     }
 }
 
-/// Whether this peer can have blocks of a pin that the others need. An error of its daemon says nothing.
-async fn may_hold(connector: &dyn IpfsConnector, own: &Holding) -> Result<bool, String> {
-    match CopyState::of(own.status, &own.error) {
+/// Whether the leaving peer can have blocks of a pin that the others need. An error of its daemon says nothing. The
+/// `connector` is given if that is this peer.
+async fn may_hold(connector: Option<&dyn IpfsConnector>, cid: &Cid, own: &PeerCopy) -> Result<bool, String> {
+    match own.state {
         // A client may have stored the blocks only here.
         CopyState::Whole | CopyState::Fetching | CopyState::Retrying(_) | CopyState::Damaged(_) => Ok(true),
-        CopyState::Unknown(_) => Err(own.error.clone()),
+        CopyState::Silent | CopyState::Refuses => Ok(true),
+        CopyState::Unknown(_) => Err(own.said.error.clone()),
         // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
-        CopyState::Failed(_) | CopyState::Dropped => connector.has_block(&own.cid).await.map_err(|error| {
-            let advice = if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };
-            format!("{error}{advice}")
-        }),
+        CopyState::Failed(_) | CopyState::Dropped => {
+            let Some(connector) = connector else { return Ok(false) };
+            connector.has_block(cid).await.map_err(|error| {
+                let advice =
+                    if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };
+                format!("{error}{advice}")
+            })
+        }
         _ => Ok(false),
     }
 }

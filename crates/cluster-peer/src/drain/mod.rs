@@ -9,6 +9,8 @@ mod common;
 mod uploads;
 mod worker;
 
+pub(crate) use common::CommonPins;
+
 use crate::census::Census;
 use crate::cluster::Parts;
 use crate::placement::{Planner, Roster};

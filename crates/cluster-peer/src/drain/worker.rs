@@ -54,7 +54,7 @@ impl Drainer<'_> {
     async fn hand_over(self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) {
         let clock = &*self.parts.clock;
         let mut machine = HandOver::new(drain, clock.now().mono, limit);
-        let mut common = CommonPins::new(self);
+        let mut common = CommonPins::new(self, self.parts.rpc.me());
         loop {
             let now = clock.now().mono;
             let time_left = machine.time_left(now).map(|time| time + OVERTIME);
