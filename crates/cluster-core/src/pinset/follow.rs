@@ -3,7 +3,7 @@
 use super::following::Version;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
-use cluster_types::{Cid, Owner, Pin, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
 use std::time::Duration;
 
 /// A version that nobody has fetched is given up when it has this many successors.
@@ -40,24 +40,35 @@ impl Copies {
     }
 }
 
-/// Whether a version can come from an outdated answer: a peer has taken over the lookups, and has at once got other
-/// content than the peer before it. A cache can still have what the name was before. Such a version replaces none.
+/// The peer whose later versions alone can replace this one, while it is young. Any other peer can have got what the name
+/// was before it, from a cache.
 #[must_use]
-pub fn is_doubtful((_, version): &(Pin, Followed), (pin_before, before): &(Pin, Followed), now: Timestamp) -> bool {
-    // A client that follows the name again for the same content skips a number.
-    let is_next = version.version <= before.version.saturating_add(1);
-    is_next && version.by != before.by && now.saturating_since(pin_before.timestamp) < CACHED_MAX
+pub fn replaced_only_by((pin, followed): &(Pin, Followed), now: Timestamp) -> Option<PeerId> {
+    followed.by.filter(|_| now.saturating_since(pin.timestamp) < CACHED_MAX)
+}
+
+/// What decides whether a version goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Standing {
+    /// How much of it the peers hold.
+    pub copies: Copies,
+    /// The peer that has made it.
+    pub by: Option<PeerId>,
+    /// See [`replaced_only_by`].
+    pub replaced_only_by: Option<PeerId>,
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
 /// ones are complete.
 #[must_use]
-pub fn superseded(versions: &[Copies], keep: usize) -> Vec<bool> {
-    let mut complete = 0;
-    let decide = |(later, copies): (usize, &Copies)| {
-        let goes = complete >= keep.max(1) || *copies == Copies::Unfetched && (complete > 0 || later >= UNFETCHED_MAX);
-        complete += usize::from(*copies == Copies::Complete);
-        goes
+pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
+    let decide = |(at, version): (usize, &Standing)| {
+        let complete = versions[..at].iter().filter(|later| later.copies == Copies::Complete);
+        if version.copies == Copies::Unfetched {
+            return complete.count() > 0 || at >= UNFETCHED_MAX;
+        }
+        complete.filter(|later| version.replaced_only_by.is_none_or(|only| later.by == Some(only))).count()
+            >= keep.max(1)
     };
     versions.iter().enumerate().map(decide).collect()
 }
@@ -157,13 +168,30 @@ mod tests {
     use super::*;
     use cluster_testkit::contract::{cid, pin};
 
+    fn of_one_peer(versions: &[Copies], keep: usize) -> Vec<bool> {
+        let by = Some(PeerId::random());
+        superseded(
+            &Vec::from_iter(versions.iter().map(|copies| Standing { copies: *copies, by, replaced_only_by: by })),
+            keep,
+        )
+    }
+
+    #[test]
+    fn the_versions_of_other_peers_replace_only_an_old_one() {
+        let [one, other] = [(); 2].map(|()| Some(PeerId::random()));
+        let young = |by| Standing { copies: Complete, by, replaced_only_by: by };
+        let old = Standing { replaced_only_by: None, ..young(one) };
+
+        assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);
+    }
+
     #[test]
     fn a_version_is_unfetched_only_if_no_peer_can_have_a_copy() {
         use CopyState::{Damaged, Failed, Fetching, Refuses, Silent, Whole};
         let of = |min: i32, states: [CopyState; 2]| {
             let mut pin = Pin::new(Cid(Default::default()), Default::default());
             (pin.options.replication_factor_min, pin.options.replication_factor_max) = (min, min);
-            Copies::of(&pin, &states.map(|state| PeerCopy::new(cluster_types::PeerId::random(), state)))
+            Copies::of(&pin, &states.map(|state| PeerCopy::new(PeerId::random(), state)))
         };
         let reason = copies::Reason::Other;
         assert_eq!([of(1, [Whole, Silent]), of(-1, [Whole, Refuses])], [Complete; 2]);
@@ -174,13 +202,13 @@ mod tests {
 
     #[test]
     fn a_version_with_a_copy_goes_only_when_enough_later_ones_are_complete() {
-        assert_eq!(superseded(&[Complete, Complete, Partial], 1), [false, true, true]);
-        assert_eq!(superseded(&[Complete, Partial, Complete, Complete], 2), [false, false, false, true]);
+        assert_eq!(of_one_peer(&[Complete, Complete, Partial], 1), [false, true, true]);
+        assert_eq!(of_one_peer(&[Complete, Partial, Complete, Complete], 2), [false, false, false, true]);
         assert_eq!(
-            superseded(&[Unfetched, Partial, Unfetched, Unfetched, Partial], 1),
+            of_one_peer(&[Unfetched, Partial, Unfetched, Unfetched, Partial], 1),
             [false, false, false, true, false]
         );
-        assert_eq!(superseded(&[Complete, Unfetched, Complete], 2), [false, true, false]);
+        assert_eq!(of_one_peer(&[Complete, Unfetched, Complete], 2), [false, true, false]);
     }
 
     #[test]

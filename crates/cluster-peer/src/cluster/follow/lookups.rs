@@ -11,7 +11,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::follow::{self, Copies};
+use cluster_core::pinset::follow::{self, Standing};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
@@ -153,17 +153,17 @@ impl MainCluster {
         if versions.len() <= keep {
             return Ok(());
         }
-        let mut copies = Vec::new();
+        let mut standings = Vec::new();
         // Only an answer shows that a cache has had its time.
         let now = if is_current { self.parts.clock.now().wall } else { Timestamp::ZERO };
-        for (at, version) in versions.iter().enumerate() {
-            let is_doubtful = versions.get(at + 1).is_some_and(|before| follow::is_doubtful(version, before, now));
-            copies.push(match self.copies_of(&version.0).await? {
-                Copies::Complete if is_doubtful => Copies::Partial,
-                copies => copies,
+        for version in &versions {
+            standings.push(Standing {
+                copies: self.copies_of(&version.0).await?,
+                by: version.1.by,
+                replaced_only_by: follow::replaced_only_by(version, now),
             });
         }
-        let superseded = identities(&versions).into_iter().zip(follow::superseded(&copies, keep));
+        let superseded = identities(&versions).into_iter().zip(follow::superseded(&standings, keep));
         let superseded: Vec<Version> = superseded.filter(|(_, goes)| *goes).map(|(version, _)| version).collect();
         if superseded.is_empty() {
             return Ok(());

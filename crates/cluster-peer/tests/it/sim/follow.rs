@@ -60,7 +60,9 @@ fn other_peers_follow_the_name_while_the_first_is_absent() {
 
     assert_eq!(pinned(&cluster), [1, 3]);
     point(&cluster, &[1, 2], 2);
-    assert_eq!(pinned(&cluster), [2], "a change that the same peer sees is real");
+    assert_eq!(pinned(&cluster), [1, 2], "only the versions of the same peer are replaced at once");
+    cluster.peers.iter().for_each(|peer| peer.clock.set_ahead(24 * 60 * 60));
+    assert_eq!(pinned(&cluster), [2]);
 }
 
 #[test]

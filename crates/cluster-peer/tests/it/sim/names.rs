@@ -129,19 +129,14 @@ impl Name {
         let has_previous = self.previous.is_none_or(|previous| versions.contains(&previous));
         let number = |item: &u8| version(*item).and_then(|pin| Followed::of(&pin.options, PATH)).map(|it| it.version);
         let is_latest = versions.iter().all(|other| number(other) <= number(&self.target));
-        // For a day, a version replaces none if another peer has made the one before.
-        let entries = Vec::from_iter(versions.iter().filter_map(|item| Followed::of(&version(*item)?.options, PATH)));
-        let took_over = |later: &Followed| {
-            entries.iter().any(|it| it.by != later.by && (it.version..=it.version + 1).contains(&later.version))
-        };
-        let oldest = entries.iter().map(|it| it.version).min();
-        let lowest = entries.iter().position(|it| Some(it.version) == oldest);
-        let replacing = entries.iter().enumerate().filter(|(at, it)| Some(*at) != lowest && !took_over(it)).count();
+        // For a day, only the versions of its own peer replace a version.
+        let makers = Vec::from_iter(versions.iter().filter_map(|item| Followed::of(&version(*item)?.options, PATH)));
+        let most = makers.iter().map(|it| makers.iter().filter(|other| other.by == it.by).count()).max().unwrap_or(0);
         let fault = match version(self.target) {
             None if is_followed => "lacks its current version",
             Some(_) if is_followed && !is_latest => "has not returned to an earlier version",
             _ if is_stopped && !versions.is_empty() => "was stopped",
-            _ if is_followed && replacing > usize::from(was_called(FollowForGood)) => "keeps too much",
+            _ if is_followed && most > 1 + usize::from(was_called(FollowForGood)) => "keeps too much",
             Some(current) if is_for_good && !is_lasting(current) => "expires",
             Some(_) if is_followed && is_for_good && !has_previous => "keeps too little",
             _ => return Ok(()),
