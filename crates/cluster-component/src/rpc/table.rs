@@ -233,7 +233,10 @@ rpc_table! {
         /// The digest of this peer's pinset, and whether it is still receiving changes.
         Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus) };
         /// The digest of this peer's requests for each CID.
-        Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move { request_digests(&*c.consensus, &cids) };
+        Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move {
+            c.consensus.wait_for_sync().await?;
+            request_digests(&*c.consensus, &cids)
+        };
         /// The state of the whole cluster.
         Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.reports).health();
         /// The same, with the kinds of its problems.

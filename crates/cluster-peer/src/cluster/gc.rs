@@ -1,6 +1,7 @@
 //! Garbage collection over all peers, and what it must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
+use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
@@ -9,6 +10,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::{self, Replacements};
+use cluster_types::copies::PeerCopy;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, PinType, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::future::join_all;
@@ -169,9 +171,19 @@ impl MainCluster {
         }
         let me = self.parts.rpc.me();
         let facts = self.roster.facts_of_present().await?;
-        let mut holders = placed.values().flat_map(|at| facts.holders(at)).collect();
-        let survey = self.census.quick_survey(&mut holders, &Vec::from_iter(placed.keys().copied())).await;
-        let is_confirmed = |cid: &Cid, at: &Placement| is_settled(at, survey.of(cid), me);
+        let mut asked = Asked::new();
+        for (cid, at) in &placed {
+            facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
+        }
+        // A peer that is behind would answer for an earlier pin, which it is about to remove. So this comes first.
+        let agreed_by = async |(peer, cids): (&PeerId, &Vec<Cid>)| (*peer, self.planner.agreed_by(*peer, cids).await);
+        let agreed = BTreeMap::from_iter(join_all(asked.iter().map(agreed_by)).await);
+        asked.retain(|peer, _| !self.parts.rpc.is_silent(peer));
+        let tally = self.census.take(Question::Details, asked).await;
+        let is_confirmed = |cid: &Cid, at: &Placement| {
+            let is_current = |copy: &PeerCopy| agreed.get(&copy.peer).is_some_and(|agreed| agreed.contains(cid));
+            is_settled(at, tally.of(cid), me) && tally.of(cid).iter().all(|it| is_current(it) || !it.state.is_answer())
+        };
         Ok(placed.iter().filter(|(cid, at)| !is_confirmed(cid, at)).map(|(cid, _)| *cid).collect())
     }
 

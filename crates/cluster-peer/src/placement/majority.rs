@@ -12,6 +12,7 @@ use cluster_types::{Cid, PeerId};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 
 impl Planner {
     /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
@@ -39,7 +40,6 @@ impl Planner {
     /// Those of these CIDs for which most members have the same requests as this peer. So it lacks no change of them
     /// that has reached a majority, also if it has just returned from a partition.
     pub(crate) async fn confirmed(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
-        self.consensus.wait_for_sync().await?;
         let own = &self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
         let ask = |peer: PeerId| async move {
             let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
@@ -67,31 +67,36 @@ impl Planner {
         Ok(cids.iter().zip(votes).filter(|(_, votes)| quorum.is_reached_by(*votes)).map(|(cid, _)| *cid).collect())
     }
 
-    /// Those of these CIDs for which all members answer, and have the same requests as this peer. Peers of the reference
-    /// and of earlier versions can only say whether they have a pin.
+    /// Those of these CIDs for which all members answer, and have the same requests as this peer.
     pub(crate) async fn unanimous(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
-        self.consensus.wait_for_sync().await?;
-        let own = &self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
-        let agrees = |peer: PeerId| async move {
-            if self.rpc.is_silent(&peer) {
-                return Vec::new();
-            }
-            let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
-            match in_time(&*self.clock, CALL_TIMEOUT, asking).await {
-                Some(Ok(theirs)) => own.iter().zip(&theirs).map(|(own, theirs)| own == theirs).collect(),
-                Some(Err(error)) if error.is_unknown_call() => {
-                    let tally = self.census.take(Question::Status, all_of([&peer], cids)).await;
-                    let is_same = |cid, state: CopyState| match state {
-                        CopyState::Unknown(_) | CopyState::Silent | CopyState::Refuses => false,
-                        _ => self.state.contains(cid) == Ok(state != CopyState::Unpinned),
-                    };
-                    blocking(|| cids.iter().map(|cid| tally.of(cid).iter().all(|it| is_same(cid, it.state))).collect())
-                }
-                Some(Err(_)) | None => Vec::new(),
-            }
+        let answers = join_all(self.roster.voters().await?.into_iter().map(|peer| self.agreed_by(peer, cids))).await;
+        Ok(cids.iter().copied().filter(|cid| answers.iter().all(|agreed| agreed.contains(cid))).collect())
+    }
+
+    /// Those of these CIDs for which a peer has the same requests as this one. Peers of the reference and of earlier
+    /// versions can only say whether they have a pin.
+    pub(crate) async fn agreed_by(&self, peer: PeerId, cids: &[Cid]) -> BTreeSet<Cid> {
+        if self.rpc.is_silent(&peer) {
+            return BTreeSet::new();
+        }
+        let ask = |target| {
+            in_time(&*self.clock, CALL_TIMEOUT, self.rpc.call::<Cluster::RequestDigests>(target, cids.to_vec()))
         };
-        let answers: Vec<Vec<bool>> = join_all(self.roster.voters().await?.into_iter().map(agrees)).await;
-        let is_agreed = |at: usize| answers.iter().all(|agrees| agrees.get(at) == Some(&true));
-        Ok(cids.iter().enumerate().filter(|(at, _)| is_agreed(*at)).map(|(_, cid)| *cid).collect())
+        match futures::join!(ask(Target::Local), ask(Target::Peer(peer))) {
+            (Some(Ok(own)), Some(Ok(theirs))) => {
+                let all = cids.iter().zip(own.iter().zip(&theirs));
+                all.filter(|(_, (own, theirs))| own == theirs).map(|(cid, _)| *cid).collect()
+            }
+            (Some(Ok(_)), Some(Err(error))) if error.is_unknown_call() => {
+                let tally = self.census.take(Question::Status, all_of([&peer], cids)).await;
+                let is_same = |cid, state: CopyState| match state {
+                    CopyState::Unknown(_) | CopyState::Silent | CopyState::Refuses => false,
+                    _ => self.state.contains(cid) == Ok(state != CopyState::Unpinned),
+                };
+                let agreed = cids.iter().filter(|cid| tally.of(cid).iter().all(|copy| is_same(cid, copy.state)));
+                blocking(|| agreed.copied().collect())
+            }
+            _ => BTreeSet::new(),
+        }
     }
 }
