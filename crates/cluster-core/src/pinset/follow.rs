@@ -19,7 +19,7 @@ pub enum Copies {
     Complete,
     /// Fewer, or some peers did not answer.
     Partial,
-    /// All of its peers have answered that they lack it.
+    /// All of its peers have answered that they lack it, and none is receiving it.
     Unfetched,
 }
 
@@ -36,7 +36,8 @@ impl Copies {
         }
         // A peer that refuses to answer can have a copy.
         let is_known = copies.iter().all(|copy| copy.state.is_answer());
-        if is_known && holders.all(is_unfetched) { Self::Unfetched } else { Self::Partial }
+        let is_arriving = copies.iter().any(|copy| copy.said.progress.is_some_and(|got| got.blocks + got.bytes > 0));
+        if is_known && !is_arriving && holders.all(is_unfetched) { Self::Unfetched } else { Self::Partial }
     }
 }
 
@@ -63,12 +64,11 @@ pub struct Standing {
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
-        let complete = versions[..at].iter().filter(|later| later.copies == Copies::Complete);
-        if version.copies == Copies::Unfetched {
-            return complete.count() > 0 || at >= UNFETCHED_MAX;
-        }
-        complete.filter(|later| version.replaced_only_by.is_none_or(|only| later.by == Some(only))).count()
-            >= keep.max(1)
+        let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
+        let later = versions[..at].iter().filter(counts);
+        let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
+        let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
+        complete >= keep.max(1) || is_given_up
     };
     versions.iter().enumerate().map(decide).collect()
 }
@@ -183,6 +183,7 @@ mod tests {
         let old = Standing { replaced_only_by: None, ..young(one) };
 
         assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);
+        assert_eq!(superseded(&[young(other), Standing { copies: Unfetched, ..young(one) }], 1), [false, false]);
     }
 
     #[test]
