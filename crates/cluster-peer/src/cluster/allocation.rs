@@ -5,6 +5,7 @@ use crate::placement::Choice;
 use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::ports::sleep;
 use cluster_core::allocate::facts::Reach;
+use cluster_types::copies::Counting;
 use cluster_types::{PeerId, Pin};
 use std::time::Duration;
 
@@ -56,7 +57,12 @@ impl MainCluster {
         loop {
             let choice = self.choice().await?;
             let stored = existing.as_ref().map(|pin| pin.allocations.as_slice()).unwrap_or_default();
-            let chosen = self.planner.allocate(&choice, pin, stored);
+            let most = usize::try_from(pin.options.replication_factor_max).unwrap_or(usize::MAX);
+            let chosen = match existing.as_ref().filter(|existing| existing.is_everywhere() || stored.len() > most) {
+                // In a box, because it is rare and large.
+                Some(existing) => Box::pin(self.allocate_fewer(&choice, pin, existing, most)).await,
+                None => self.planner.allocate(&choice, pin, stored),
+            };
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
                 if self.are_metrics_coming(&choice, &self.parts.network.remembered()).await? {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
@@ -67,6 +73,35 @@ impl MainCluster {
             }
             return chosen;
         }
+    }
+
+    /// Of the peers of a pin that gets fewer, those stay that have a copy. A peer of the reference would unpin even the only
+    /// one at once.
+    async fn allocate_fewer(
+        &self,
+        choice: &Choice,
+        pin: &Pin,
+        existing: &Pin,
+        most: usize,
+    ) -> Result<Vec<PeerId>, ClusterError> {
+        let mut peers = choice.facts.up().copied().filter(|peer| !existing.is_remote_to(peer)).collect();
+        let tally = self.census.quick_survey(&mut peers, &[pin.cid]).await;
+        let whole = tally.of(&pin.cid).iter().filter(|copy| copy.state.counts(Counting::Staying));
+        let holders = Vec::from_iter(whole.map(|copy| copy.peer));
+        if existing.is_everywhere() {
+            let mut pin = pin.clone();
+            let preferred = pin.options.user_allocations.get_or_insert_default();
+            if preferred.is_empty() {
+                *preferred = holders;
+            }
+            return self.planner.allocate(choice, &pin, &[]);
+        }
+        let mut stored = existing.allocations.clone();
+        if !holders.is_empty() {
+            stored.sort_by_key(|peer| !holders.contains(peer));
+            stored.truncate(most.max(holders.len()));
+        }
+        self.planner.allocate(choice, pin, &stored)
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.
