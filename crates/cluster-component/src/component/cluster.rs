@@ -49,6 +49,11 @@ pub trait Members: Send + Sync + 'static {
     /// drained.
     fn receiving(&self) -> BlockLease;
 
+    /// The peers that this one is removing, and that cannot drain themselves. By default there are none.
+    fn replacing(&self) -> Vec<PeerId> {
+        Vec::new()
+    }
+
     /// Measures and publishes this peer's metrics now.
     async fn send_metrics(&self);
 }

@@ -243,6 +243,8 @@ rpc_table! {
         Closed unary Diagnosis (()) -> DiagnosisOf = |c, ()| Arc::clone(&c.reports).diagnosis();
         /// The problems that only this peer can know of. The reference does not have it.
         Trusted unary OwnProblems (()) -> Vec<Problem> = |c, ()| c.reports.own_problems();
+        /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.
+        Trusted unary Replacing (()) -> Vec<PeerId> = |c, ()| value(c.members.replacing());
         /// Moves copies to peers with more free space, or only reports the plan.
         Closed unary Rebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.copies).rebalance(order);
         /// How many pins are allocated to fewer present peers than their minimum.

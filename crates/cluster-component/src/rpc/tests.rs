@@ -81,6 +81,7 @@ fn method_policies_match_the_reference() {
         "IPFSConnector.PinStored",
         "Consensus.Message",
         "Cluster.Drain",
+        "Cluster.Replacing",
         "PinTracker.Verify",
         "PinTracker.LastCheck",
         "PinTracker.Scrub",

@@ -194,6 +194,10 @@ impl Members for MainCluster {
         Ok(self.drain_member(peer, order).await?)
     }
 
+    fn replacing(&self) -> Vec<PeerId> {
+        self.replaced_here()
+    }
+
     fn receiving(&self) -> BlockLease {
         Box::new(self.own_drain.uploads.begin(Arc::clone(&self.parts.clock)))
     }

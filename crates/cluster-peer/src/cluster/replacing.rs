@@ -4,12 +4,14 @@
 
 use super::MainCluster;
 use crate::backoff::backoff_after;
+use crate::census::CALL_TIMEOUT;
 use crate::census::{Question, holders_of};
 use crate::drain::CommonPins;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::sleep;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::drain::pace::{Left, Pace};
@@ -17,8 +19,9 @@ use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
 use cluster_types::{DrainProgress, DrainState, PeerId, Pin, Waiting};
 use futures::StreamExt;
+use futures::future::join_all;
 use parking_lot::MutexGuard;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +65,27 @@ impl MainCluster {
         self.replaced_peers().get(peer).map(|(progress, _)| progress.clone())
     }
 
+    pub(super) fn replaced_here(&self) -> Vec<PeerId> {
+        self.replaced_peers().keys().copied().collect()
+    }
+
+    /// The peers that this one or another member is replacing. Each begins before it asks, so of two removals at the same
+    /// time, at least one knows of the other.
+    async fn replaced_anywhere(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let ask = async |peer| {
+            let asking = self.parts.rpc.call::<ClusterRpc::Replacing>(Target::Peer(peer), ());
+            match in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await.unwrap_or_else(|| Err(super::late())) {
+                Err(error) if error.is_unknown_call() => Ok(Vec::new()),
+                answer => answer,
+            }
+        };
+        let mut replaced = BTreeSet::from_iter(self.replaced_here());
+        for answer in join_all(self.roster.quorum().await?.present.into_iter().map(ask)).await {
+            replaced.extend(answer?);
+        }
+        Ok(replaced)
+    }
+
     pub(super) fn start_replacements(self: &Arc<Self>, tasks: &TaskScope) {
         let worker =
             Box::new(Replacements { cluster: Arc::clone(self), took: Duration::ZERO, common: BTreeMap::new() });
@@ -69,8 +93,9 @@ impl MainCluster {
     }
 
     async fn replace_or_remove(&self, peer: PeerId, common: &mut CommonPins) -> Result<(), ClusterError> {
-        let mut waiting = self.replace(peer).await?;
-        let shared = common.check(self.drainer()).await?;
+        let replaced = self.replaced_anywhere().await?;
+        let mut waiting = self.replace(peer, &replaced).await?;
+        let shared = common.check(self.drainer(), &replaced).await?;
         let pins = waiting.iter().map(|waiting| waiting.pins).sum::<u64>() + shared.pins;
         waiting.extend(shared.waiting);
         if pins == 0 {
@@ -92,11 +117,11 @@ impl MainCluster {
     }
 
     /// Allocates the pins of a peer to others, too, and asks whether those have them. Returns what is left.
-    async fn replace(&self, peer: PeerId) -> Result<Vec<Waiting>, ClusterError> {
+    async fn replace(&self, peer: PeerId, replaced: &BTreeSet<PeerId>) -> Result<Vec<Waiting>, ClusterError> {
         let mut waiting = Vec::new();
         let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
-            let extended = self.planner.duplicate(peer, page?, &mut waiting).await?;
+            let extended = self.planner.duplicate(replaced, page?, &mut waiting).await?;
             for pins in extended.chunks(PINS_AT_ONCE) {
                 self.count_unconfirmed(pins, &mut waiting).await;
             }
@@ -135,7 +160,7 @@ impl Worker for Replacements {
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let clock = &self.cluster.parts.clock;
         let begun = clock.now().mono;
-        let peers: Vec<PeerId> = self.cluster.replaced_peers().keys().copied().collect();
+        let peers: Vec<PeerId> = self.cluster.replaced_here();
         let mut outcome = Ok(());
         for peer in peers {
             let common = self.common.entry(peer).or_insert_with(|| CommonPins::new(self.cluster.drainer(), peer));

@@ -51,13 +51,18 @@ impl CommonPins {
         Self { leaving, state, changes, pages, unconfirmed: BTreeSet::new(), question: Question::Confirm(occasion) }
     }
 
-    /// Asks the others about the next pins, and again about those that were not confirmed.
-    pub(crate) async fn check(&mut self, drainer: Drainer<'_>) -> Result<Shared, ClusterError> {
+    /// Asks the others about the next pins, and again about those that were not confirmed. Peers that are
+    /// being `replaced` do not count.
+    pub(crate) async fn check(
+        &mut self,
+        drainer: Drainer<'_>,
+        replaced: &BTreeSet<PeerId>,
+    ) -> Result<Shared, ClusterError> {
         self.follow_changes();
         let mut shared = Shared::default();
         for _ in 0..GROUPS_AT_ONCE {
             self.read_on().await?;
-            shared.waiting = self.ask(drainer).await?;
+            shared.waiting = self.ask(drainer, replaced).await?;
             if self.pages.is_none() || self.unconfirmed.len() >= UNCONFIRMED_MAX {
                 break;
             }
@@ -93,7 +98,7 @@ impl CommonPins {
     }
 
     /// Removes the pins that the leaving peer does not hold, or that all others hold. Returns what the rest waits for.
-    async fn ask(&mut self, drainer: Drainer<'_>) -> Result<Vec<Waiting>, ClusterError> {
+    async fn ask(&mut self, drainer: Drainer<'_>, replaced: &BTreeSet<PeerId>) -> Result<Vec<Waiting>, ClusterError> {
         let mut waiting = Vec::new();
         if self.unconfirmed.is_empty() {
             return Ok(waiting);
@@ -103,7 +108,7 @@ impl CommonPins {
         let connector = (self.leaving == drainer.parts.rpc.me()).then_some(&*drainer.parts.connector);
         let draining = drainer.roster.draining();
         let mut others: Vec<PeerId> = drainer.roster.present().await?.into_iter().collect();
-        others.retain(|peer| *peer != self.leaving && !draining.contains(peer));
+        others.retain(|peer| *peer != self.leaving && !draining.contains(peer) && !replaced.contains(peer));
         let mut held = Vec::new();
         for (cid, own) in cids.iter().filter_map(|cid| Some((*cid, own.of(cid).first()?))) {
             match may_hold(connector, &cid, own).await {
@@ -157,7 +162,8 @@ async fn may_hold(connector: Option<&dyn IpfsConnector>, cid: &Cid, own: &PeerCo
         CopyState::Unknown(_) => Err(own.said.error.clone()),
         // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
         CopyState::Failed(_) | CopyState::Dropped => {
-            let Some(connector) = connector else { return Ok(false) };
+            // The daemon of another peer cannot be asked.
+            let Some(connector) = connector else { return Ok(true) };
             connector.has_block(cid).await.map_err(|error| {
                 let advice =
                     if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };

@@ -10,6 +10,7 @@ use cluster_component::worker::WorkerRecord;
 use cluster_core::drain::pace::Left;
 use cluster_core::drain::{Drain, HandOver, Measured, Next};
 use cluster_types::DrainProgress;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -99,7 +100,7 @@ impl Drainer<'_> {
             tracker.catch_up().await;
         }
         let surplus = tracker.surplus().await?;
-        let shared = common.check(self).await?;
+        let shared = common.check(self, &BTreeSet::new()).await?;
         let Obstacles { waiting, movable, lacks_peers } =
             if allocated > 0 { self.planner.examine(self.parts.rpc.me()).await? } else { Obstacles::default() };
         let mut measured = Measured {

@@ -9,6 +9,7 @@ use cluster_core::allocate::plan::Goal;
 use cluster_types::drain::count_waiting;
 use cluster_types::{PeerId, Pin, PinType, Waiting};
 use futures::StreamExt;
+use std::collections::BTreeSet;
 
 /// How many pins of a draining peer are examined for the reasons why they stay.
 const EXAMINED_MAX: usize = 1_000;
@@ -92,18 +93,20 @@ impl Planner {
         Ok(obstacles)
     }
 
-    /// For a peer that unpins a CID as soon as it is allocated to others: allocates its pins to others, too. Returns
-    /// the pins of a page that have enough others already, without that peer, and counts the rest in `waiting`.
+    /// For peers that unpin a CID as soon as it is allocated to others: allocates their pins to others, too. Returns
+    /// the pins of a page that have enough others already, without those peers, and counts the rest in `waiting`.
     pub(crate) async fn duplicate(
         &self,
-        peer: PeerId,
+        leaving: &BTreeSet<PeerId>,
         page: Vec<Pin>,
         waiting: &mut Vec<Waiting>,
     ) -> Result<Vec<Pin>, ClusterError> {
-        let (mut pass, mut short, mut ready) = (self.pass_without(peer, Fate::Drains).await?, Vec::new(), Vec::new());
+        let mut facts = self.roster.facts().await?;
+        leaving.iter().for_each(|peer| facts.members.entry(*peer).or_default().fate = Fate::Drains);
+        let (mut pass, mut short, mut ready) = (Pass::new(self, facts), Vec::new(), Vec::new());
         for pin in page {
             let mut others = pin.clone();
-            others.allocations.retain(|holder| *holder != peer);
+            others.allocations.retain(|holder| !leaving.contains(holder));
             let facts = &pass.choice.facts;
             let stays = |holder: &&PeerId| facts.of(holder).is_usable();
             let needed = cluster_types::copies::needed(pin.options.replication_factor_min);
@@ -114,15 +117,17 @@ impl Planner {
             }
         }
         let mut moves = Vec::new();
-        for (pin, mut plan) in pass.plans(short, Goal::Copies).await? {
+        for (pin, plan) in pass.plans(short, Goal::Copies).await? {
             if let Some(shortage) = plan.shortage {
                 count_waiting(waiting, &too_few(shortage), pin.cid);
                 continue;
             }
             count_waiting(waiting, "other peers are about to fetch them", pin.cid);
             // First, because allocations are cut at their end.
-            plan.allocations.insert(0, peer);
-            moves.push((pin, plan.allocations));
+            let staying = plan.allocations.into_iter().filter(|peer| !leaving.contains(peer));
+            let allocations =
+                pin.allocations.iter().copied().filter(|peer| leaving.contains(peer)).chain(staying).collect();
+            moves.push((pin, allocations));
         }
         self.log_with_majority(moves).await?;
         Ok(ready)
