@@ -5,7 +5,8 @@ use crate::placement::Choice;
 use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::ports::sleep;
 use cluster_core::allocate::facts::Reach;
-use cluster_types::copies::Counting;
+use cluster_types::copies::{CopyState, Counting};
+use cluster_types::state::WaitReason;
 use cluster_types::{PeerId, Pin};
 use std::time::Duration;
 
@@ -88,6 +89,22 @@ impl MainCluster {
         let tally = self.census.quick_survey(&mut peers, &[pin.cid]).await;
         let whole = tally.of(&pin.cid).iter().filter(|copy| copy.state.counts(Counting::Staying));
         let holders = Vec::from_iter(whole.map(|copy| copy.peer));
+        let is_unknown = |peer: &PeerId| {
+            let state = tally.of(&pin.cid).iter().find(|copy| copy.peer == *peer).map(|copy| copy.state);
+            !existing.is_remote_to(peer)
+                && state.is_none_or(|state| !state.is_answer() || matches!(state, CopyState::Unknown(_)))
+        };
+        let bridged = self.parts.consensus.history().into_iter().flat_map(|history| history.waits_for);
+        let mut theirs = bridged.filter(|wait| wait.reason == WaitReason::EarlierVersion).map(|wait| wait.peer);
+        if holders.is_empty()
+            && let Some(peer) = theirs.find(is_unknown)
+        {
+            return Err(ClusterError::Invalid(format!(
+                "{} cannot get fewer copies now: the only one can be at {peer}, which does not report it, and would unpin it \
+                 at once. Start that peer and its IPFS daemon, or wait until another peer has a copy",
+                pin.cid
+            )));
+        }
         if existing.is_everywhere() {
             let mut pin = pin.clone();
             let preferred = pin.options.user_allocations.get_or_insert_default();
