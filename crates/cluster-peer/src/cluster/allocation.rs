@@ -1,11 +1,12 @@
 //! Asks the planner for the peers of a pin, and waits for the metrics of peers that have just arrived.
 
 use super::MainCluster;
+use crate::census::{Question, all_of};
 use crate::placement::Choice;
 use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::ports::sleep;
 use cluster_core::allocate::facts::Reach;
-use cluster_types::copies::{CopyState, Counting};
+use cluster_core::pinset::leaving::spare;
 use cluster_types::state::WaitReason;
 use cluster_types::{PeerId, Pin};
 use std::time::Duration;
@@ -58,12 +59,7 @@ impl MainCluster {
         loop {
             let choice = self.choice().await?;
             let stored = existing.as_ref().map(|pin| pin.allocations.as_slice()).unwrap_or_default();
-            let most = usize::try_from(pin.options.replication_factor_max).unwrap_or(usize::MAX);
-            let chosen = match existing.as_ref().filter(|existing| existing.is_everywhere() || stored.len() > most) {
-                // In a box, because it is rare and large.
-                Some(existing) => Box::pin(self.allocate_fewer(&choice, pin, existing, most)).await,
-                None => self.planner.allocate(&choice, pin, stored),
-            };
+            let chosen = self.planner.allocate(&choice, pin, stored);
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
                 if self.are_metrics_coming(&choice, &self.parts.network.remembered()).await? {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
@@ -72,53 +68,35 @@ impl MainCluster {
                 }
                 self.log_excluded_peers(&choice);
             }
-            return chosen;
+            return match &existing {
+                Some(existing) => self.sparing(existing, pin, chosen?).await,
+                None => chosen,
+            };
         }
     }
 
-    /// Of the peers of a pin that gets fewer, those stay that have a copy. A peer of the reference would unpin even the only
-    /// one at once.
-    async fn allocate_fewer(
+    /// Every choice of new peers for an existing pin passes through this. A peer of the reference unpins at once what is
+    /// allocated to others, so it stays while it can have the only copy.
+    pub(super) async fn sparing(
         &self,
-        choice: &Choice,
-        pin: &Pin,
-        existing: &Pin,
-        most: usize,
+        before: &Pin,
+        after: &Pin,
+        chosen: Vec<PeerId>,
     ) -> Result<Vec<PeerId>, ClusterError> {
-        let mut peers = choice.facts.up().copied().filter(|peer| !existing.is_remote_to(peer)).collect();
-        let tally = self.census.quick_survey(&mut peers, &[pin.cid]).await;
-        let whole = tally.of(&pin.cid).iter().filter(|copy| copy.state.counts(Counting::Staying));
-        let holders = Vec::from_iter(whole.map(|copy| copy.peer));
-        let is_unknown = |peer: &PeerId| {
-            let state = tally.of(&pin.cid).iter().find(|copy| copy.peer == *peer).map(|copy| copy.state);
-            !existing.is_remote_to(peer)
-                && state.is_none_or(|state| !state.is_answer() || matches!(state, CopyState::Unknown(_)))
-        };
         let bridged = self.parts.consensus.history().into_iter().flat_map(|history| history.waits_for);
-        let mut theirs = bridged.filter(|wait| wait.reason == WaitReason::EarlierVersion).map(|wait| wait.peer);
-        if holders.is_empty()
-            && let Some(peer) = theirs.find(is_unknown)
-        {
-            return Err(ClusterError::Invalid(format!(
-                "{} cannot get fewer copies now: the only one can be at {peer}, which does not report it, and would unpin it \
-                 at once. Start that peer and its IPFS daemon, or wait until another peer has a copy",
-                pin.cid
-            )));
+        let theirs = bridged.filter(|wait| wait.reason == WaitReason::EarlierVersion).map(|wait| wait.peer);
+        let dropped = Vec::from_iter(theirs.filter(|peer| !before.is_remote_to(peer) && !chosen.contains(peer)));
+        if dropped.is_empty() {
+            return Ok(chosen);
         }
-        if existing.is_everywhere() {
-            let mut pin = pin.clone();
-            let preferred = pin.options.user_allocations.get_or_insert_default();
-            if preferred.is_empty() {
-                *preferred = holders;
-            }
-            return self.planner.allocate(choice, &pin, &[]);
-        }
-        let mut stored = existing.allocations.clone();
-        if !holders.is_empty() {
-            stored.sort_by_key(|peer| !holders.contains(peer));
-            stored.truncate(most.max(holders.len()));
-        }
-        self.planner.allocate(choice, pin, &stored)
+        let asked = all_of(dropped.iter().chain(&chosen), &[before.cid]);
+        // In a box, because it is rare and large.
+        let tally = Box::pin(self.census.take(Question::Status, asked)).await;
+        let most = usize::try_from(after.options.replication_factor_max).unwrap_or(usize::MAX);
+        spare(chosen, most, tally.of(&before.cid)).ok_or(ClusterError::NotReady(
+            "this pin cannot leave its Go peers now: one of them can have the only copy, and they do not report it. Start \
+             them and their IPFS daemons, or unpin it",
+        ))
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.

@@ -195,7 +195,10 @@ impl MainCluster {
         let stored: Vec<PeerId> = before.allocations.iter().filter(|peer| !own.contains(peer)).copied().collect();
         own.extend(stored);
         own.truncate(max);
-        Ok(own)
+        match before.pin().filter(|_| given.is_empty()) {
+            Some(before) => self.sparing(&before, &combined, own).await,
+            None => Ok(own),
+        }
     }
 
     /// Removes the requests of the owners that are chosen, and returns all that the CID had. The parts of sharded content follow
@@ -243,11 +246,11 @@ impl MainCluster {
                 let present = self.roster.present().await?;
                 let mut holders = match before.is_everywhere() {
                     true => present.iter().copied().chain(self.roster.missing().await?).collect(),
-                    false => before.allocations,
+                    false => before.allocations.clone(),
                 };
                 holders.sort_by_key(|peer| !present.contains(peer));
                 holders.truncate(copies(rest).1);
-                Ok(holders)
+                self.sparing(&before, rest, holders).await
             }
             chosen => chosen,
         }

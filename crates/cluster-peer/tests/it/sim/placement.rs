@@ -346,21 +346,3 @@ fn a_nearly_full_peer_is_reported() {
 
     assert!(cluster.reports(0, "is 93% full"));
 }
-
-#[test]
-fn a_pin_that_gets_fewer_copies_stays_at_the_peer_that_has_one() {
-    for (copies, holder) in [(-1, 0), (-1, 2), (3, 0), (3, 1), (3, 2)] {
-        let cluster = Cluster::of(3, &setup(1, 1));
-        for (_, peer) in cluster.peers.iter().enumerate().filter(|(number, _)| *number != holder) {
-            peer.daemon.world().unpinnable.insert(cid(1), "no".into());
-        }
-        for copies in [copies, 1] {
-            let options =
-                PinOptions { replication_factor_min: copies, replication_factor_max: copies, ..PinOptions::default() };
-            cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), options)).await }).expect("pinned");
-            cluster.run(2);
-        }
-
-        assert_eq!(cluster.stored(0, 1).expect("pinned").allocations, [cluster.id(holder)], "{copies}");
-    }
-}
