@@ -89,23 +89,19 @@ pub fn is_settled(placement: &Placement, copies: &[PeerCopy], me: PeerId) -> boo
         && copies::count(allocated, Counting::Staying) >= copies::needed(placement.minimum)
 }
 
-/// Corrects the `chosen` peers of a pin, so that it does not leave its only copy. `copies` are theirs, and those of the
-/// former holders that would unpin it at once. Of these, only `pinned` proves anything: they keep an error while their
-/// daemon has the content. `None` if more than `most` peers can have the only copy.
+/// Corrects the `chosen` peers of a pin, so that it does not leave its only copy. `hasty` are the holders so far that
+/// would unpin it at once. Only their `pinned` proves anything: they can report an error or a queue while their daemon has
+/// the content. `None` if more than `most` of them can have the only copy.
 #[must_use]
-pub fn spare(chosen: Vec<PeerId>, most: usize, copies: &[PeerCopy]) -> Option<Vec<PeerId>> {
-    let (staying, mut dropped): (Vec<&PeerCopy>, Vec<_>) = copies.iter().partition(|copy| chosen.contains(&copy.peer));
-    if copies::count(staying, Counting::Readable) > 0 {
+pub fn spare(mut chosen: Vec<PeerId>, hasty: &[PeerId], most: usize, copies: &[PeerCopy]) -> Option<Vec<PeerId>> {
+    let has_copy =
+        |peer: &PeerId| copies.iter().any(|copy| copy.peer == *peer && copy.state.counts(Counting::Readable));
+    if chosen.iter().any(has_copy) {
         return Some(chosen);
     }
-    if let Some(whole) = dropped.iter().copied().find(|copy| copy.state.counts(Counting::Readable)) {
-        dropped = vec![whole];
-    }
-    // A daemon that has the content ends such a state within moments.
-    let is_unlikely = |copy: &&PeerCopy| matches!(copy.state, CopyState::Fetching | CopyState::Unpinned);
-    dropped.sort_by_key(is_unlikely);
-    let fits = dropped.iter().filter(|copy| !is_unlikely(copy)).count() <= most;
-    fits.then(|| dropped.iter().map(|copy| copy.peer).chain(chosen).take(most).collect())
+    let staying = hasty.iter().copied().find(has_copy).map_or_else(|| hasty.to_vec(), |holder| vec![holder]);
+    chosen.retain(|peer| !staying.contains(peer));
+    (staying.len() <= most).then(|| staying.into_iter().chain(chosen).take(most).collect())
 }
 
 /// How a peer gives up a pin that is allocated to others.
@@ -175,18 +171,19 @@ mod tests {
 
     #[test]
     fn a_peer_that_unpins_at_once_stays_while_it_can_have_the_only_copy() {
-        // The first peer is the chosen one. Returns the positions of those that get the pin.
-        let spared = |most, states: &[CopyState]| {
+        // The first peer is ours. Returns the positions of those that get the pin.
+        let spared = |chosen: usize, most, states: &[CopyState]| {
             let copies = Vec::from_iter(states.iter().copied().map(copy));
-            let position = |peer| copies.iter().position(|copy| copy.peer == peer).expect("one of them");
-            spare(vec![copies[0].peer], most, &copies).map(|peers| Vec::from_iter(peers.into_iter().map(position)))
+            let peers = Vec::from_iter(copies.iter().map(|copy| copy.peer));
+            let position = |peer| peers.iter().position(|other| *other == peer).expect("one of them");
+            spare(vec![peers[chosen]], &peers[1..], most, &copies)
+                .map(|all| Vec::from_iter(all.into_iter().map(position)))
         };
-        let failed = CopyState::Failed(Reason::Other);
-        assert_eq!(spared(1, &[Whole, Silent]), Some(vec![0]));
-        assert_eq!(spared(1, &[Fetching, Silent, Whole]), Some(vec![2]));
-        assert_eq!(spared(1, &[Fetching, Fetching, failed]), Some(vec![2]));
-        assert_eq!(spared(2, &[CopyState::Elsewhere, Silent]), Some(vec![1, 0]));
-        assert_eq!(spared(1, &[Fetching, Silent, failed]), None);
+        assert_eq!(spared(0, 1, &[Whole, Silent]), Some(vec![0]));
+        assert_eq!(spared(0, 1, &[Fetching, Silent, Whole]), Some(vec![2]));
+        assert_eq!(spared(0, 1, &[Fetching, CopyState::Failed(Reason::Other)]), Some(vec![1]));
+        assert_eq!(spared(0, 2, &[CopyState::Elsewhere, Silent]), Some(vec![1, 0]));
+        assert_eq!(spared(1, 1, &[Fetching, Silent, Fetching]), None);
     }
 
     #[test]

@@ -77,7 +77,10 @@ impl MainCluster {
         let copies = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
         match new.kind {
             PinType::Data | PinType::Meta if copies(&new) == copies(&old) => {}
-            PinType::Data => after.allocations = self.allocate(&new, Some(old)).await?,
+            PinType::Data => {
+                let chosen = self.allocate(&new, Some(old.clone())).await?;
+                after.allocations = self.sparing(Some(&old), &new, chosen).await?;
+            }
             PinType::Meta => self.check_copies(&new).await?,
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }

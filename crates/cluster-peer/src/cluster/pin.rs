@@ -120,8 +120,10 @@ impl MainCluster {
         }
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
-            pin.allocations = self.allocate(&pin, existing).await?;
+            pin.allocations = self.allocate(&pin, existing.clone()).await?;
         }
+        let chosen = std::mem::take(&mut pin.allocations);
+        pin.allocations = self.sparing(existing.as_ref(), &pin, chosen).await?;
         Ok(pin)
     }
 

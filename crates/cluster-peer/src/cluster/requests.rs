@@ -179,7 +179,18 @@ impl MainCluster {
         before: &Requests,
         after: &Requests,
     ) -> Result<Vec<PeerId>, ClusterError> {
-        let Some(mut combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
+        let Some(combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
+        let chosen = self.choose_with(request, before, after, combined.clone()).await?;
+        self.sparing(before.pin().as_ref(), &combined, chosen).await
+    }
+
+    async fn choose_with(
+        &self,
+        request: &Pin,
+        before: &Requests,
+        after: &Requests,
+        mut combined: Pin,
+    ) -> Result<Vec<PeerId>, ClusterError> {
         let (given, (min, max)) = (&request.allocations, copies(&combined));
         if after.by_owner.len() == 1 && (min..=max).contains(&given.len()) {
             return Ok(given.clone());
@@ -195,10 +206,7 @@ impl MainCluster {
         let stored: Vec<PeerId> = before.allocations.iter().filter(|peer| !own.contains(peer)).copied().collect();
         own.extend(stored);
         own.truncate(max);
-        match before.pin().filter(|_| given.is_empty()) {
-            Some(before) => self.sparing(&before, &combined, own).await,
-            None => Ok(own),
-        }
+        Ok(own)
     }
 
     /// Removes the requests of the owners that are chosen, and returns all that the CID had. The parts of sharded content follow
@@ -234,7 +242,8 @@ impl MainCluster {
         let Some(pin) = before.pin() else { return Ok(Change::none(())) };
         let cid = pin.cid;
         if let Some(rest) = after.pin().filter(|rest| rest.kind != PinType::Meta && copies(rest) != copies(&pin)) {
-            after.allocations = self.allocate_rest(&rest, pin).await?;
+            let chosen = self.allocate_rest(&rest, pin.clone()).await?;
+            after.allocations = self.sparing(Some(&pin), &rest, chosen).await?;
         }
         Ok(Change::removing(requests::edits(cid, before, &after, &[]), ()))
     }
@@ -246,11 +255,11 @@ impl MainCluster {
                 let present = self.roster.present().await?;
                 let mut holders = match before.is_everywhere() {
                     true => present.iter().copied().chain(self.roster.missing().await?).collect(),
-                    false => before.allocations.clone(),
+                    false => before.allocations,
                 };
                 holders.sort_by_key(|peer| !present.contains(peer));
                 holders.truncate(copies(rest).1);
-                self.sparing(&before, rest, holders).await
+                Ok(holders)
             }
             chosen => chosen,
         }
