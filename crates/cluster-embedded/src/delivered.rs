@@ -5,8 +5,8 @@
 use crate::store::Lease;
 use cid::Cid;
 use cluster_component::ports::{Clock, sleep};
-use parking_lot::{Mutex, MutexGuard};
-use std::collections::HashMap;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long blocks are protected if no pin arrives. It takes seconds, or longer if the cluster is busy.
@@ -18,30 +18,35 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// How many uploads are protected at the same time. A lease takes some 200 bytes, and 8 for each block.
 const UPLOADS_MAX: usize = 65_536;
 
-/// The leases of finished uploads, by the last block of each, which is the root. Each has the time when it ends.
+/// The leases of finished uploads.
 #[derive(Debug, Default)]
-pub(crate) struct Delivered(Mutex<HashMap<Cid, (Duration, Lease)>>);
+pub(crate) struct Delivered(Mutex<Leases>);
+
+#[derive(Debug, Default)]
+struct Leases {
+    /// By the last block of each upload, which is the root, and its number. Each has the time when it ends.
+    open: BTreeMap<(Cid, u64), (Duration, Lease)>,
+    uploads: u64,
+}
 
 impl Delivered {
-    fn leases(&self) -> MutexGuard<'_, HashMap<Cid, (Duration, Lease)>> {
-        self.0.lock()
-    }
-
     /// Keeps the lease of an upload that has just ended.
     pub(crate) fn keep(&self, root: Cid, lease: Lease, now: Duration) {
-        let mut leases = self.leases();
-        if leases.len() < UPLOADS_MAX {
-            leases.insert(root, (now + KEPT, lease));
+        let Leases { open, uploads } = &mut *self.0.lock();
+        *uploads += 1;
+        if open.len() < UPLOADS_MAX {
+            open.insert((root, *uploads), (now + KEPT, lease));
         }
     }
 
-    /// Drops the lease of a root that is pinned now, or unpinned.
+    /// Drops the oldest lease of a root that is pinned now, or unpinned. The tracker can be late, so a later upload of
+    /// the same content can still be waiting for its own pin.
     pub(crate) fn release(&self, root: &Cid) {
-        self.leases().remove(root);
+        self.0.lock().open.extract_if((*root, 0)..=(*root, u64::MAX), |_, _| true).next();
     }
 
     fn drop_old(&self, now: Duration) {
-        self.leases().retain(|_, (until, _)| *until > now);
+        self.0.lock().open.retain(|_, (until, _)| *until > now);
     }
 
     /// Drops leases when their time is over, for as long as it is polled.
@@ -79,6 +84,9 @@ mod tests {
         assert_eq!(removed(), []);
         delivered.drop_old(at(400));
         assert_eq!(removed(), [first]);
+        send(2, at(410));
+        delivered.release(&second);
+        assert_eq!(removed(), [], "that was the pin of the first upload");
         delivered.release(&second);
         assert_eq!(removed(), [second]);
     }
