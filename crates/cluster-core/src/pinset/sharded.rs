@@ -89,6 +89,13 @@ pub fn has_same_terms(pin: &Pin, other: &Pin) -> bool {
     terms(&pin.options) == terms(&other.options)
 }
 
+/// Whether two pins have the same name and the same metadata.
+#[must_use]
+pub fn has_same_labels(pin: &Pin, other: &Pin) -> bool {
+    pin.options.name == other.options.name
+        && pin.options.metadata.iter().flatten().eq(other.options.metadata.iter().flatten())
+}
+
 /// Sets a request for a part. It is later than all that the part has. So it differs from the one that it replaces, and
 /// a removal that was decided for that one is outdated.
 pub fn request(requests: &mut Requests, owner: &Owner, pin: &Pin, now: Timestamp) {

@@ -121,8 +121,12 @@ impl Sharding {
             if let Some(whole) = Whole::of_owner(owner) {
                 is_leftover = false;
                 // This needs no list, which can be lost.
-                let follows =
-                    |root: Pin| sharded::has_same_terms(request, &sharded::with_options(request, &root.options));
+                let follows = |root: Pin| {
+                    let wanted = sharded::with_options(request, &root.options);
+                    // A part that others use too can have their labels.
+                    sharded::has_same_terms(request, &wanted)
+                        && (requests.by_owner.len() > 1 || sharded::has_same_labels(request, &wanted))
+                };
                 if !blocking(|| self.root_of(whole))?.is_some_and(follows) {
                     findings.unsettled.entry(whole).or_default().insert(part);
                 }

@@ -143,6 +143,19 @@ fn shards_follow_their_root_also_if_its_list_is_lost() {
 }
 
 #[test]
+fn shards_get_the_name_that_their_root_has_after_a_conflict() {
+    let world = Sharded::with(&[1]);
+    let mut renamed = world.pins()[&root(1)].clone();
+    renamed.options.name = "winner".into();
+
+    world.edit(vec![Edit::Request(Owner::SHARED, renamed)]);
+    world.cluster.run(120);
+
+    let pins = world.pins();
+    assert!(pins.values().all(|pin| pin.options.name.starts_with("winner")), "{pins:?}");
+}
+
+#[test]
 fn an_update_does_not_replace_a_root() {
     let world = Sharded::with(&[1]);
     let source = world.cluster.pin(0, 9).cid;
