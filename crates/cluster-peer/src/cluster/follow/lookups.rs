@@ -39,7 +39,8 @@ impl MainCluster {
     async fn unable_to_look(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         let mut named = BTreeSet::new();
         for path in self.followed.paths() {
-            named.extend(self.followed.versions(&path)?.first().and_then(|(_, latest)| latest.by));
+            // The lookup of a name reports that it cannot be read.
+            named.extend(self.followed.versions(&path).unwrap_or_default().first().and_then(|(_, latest)| latest.by));
         }
         let members = self.roster.facts_of_present().await?.members;
         let is_unable = async |by: PeerId| {
