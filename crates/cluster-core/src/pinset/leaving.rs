@@ -91,17 +91,22 @@ pub fn is_settled(placement: &Placement, copies: &[PeerCopy], me: PeerId) -> boo
 
 /// Corrects the `chosen` peers of a pin, so that it does not leave its only copy. `hasty` are the holders so far that
 /// would unpin it at once. Only their `pinned` proves anything: they can report an error or a queue while their daemon has
-/// the content. `None` if more than `most` of them can have the only copy.
+/// the content.
+///
+/// Those that stay replace chosen peers, so that there are at `most` so many. There are more if further ones can have the
+/// only copy. One that does not answer replaces nobody, because it may never return.
 #[must_use]
-pub fn spare(mut chosen: Vec<PeerId>, hasty: &[PeerId], most: usize, copies: &[PeerCopy]) -> Option<Vec<PeerId>> {
-    let has_copy =
-        |peer: &PeerId| copies.iter().any(|copy| copy.peer == *peer && copy.state.counts(Counting::Readable));
-    if chosen.iter().any(has_copy) {
-        return Some(chosen);
+pub fn spare(mut chosen: Vec<PeerId>, hasty: &[PeerId], most: usize, copies: &[PeerCopy]) -> Vec<PeerId> {
+    let mut holders = copies.iter().filter(|copy| copy.state.counts(Counting::Readable)).map(|copy| copy.peer);
+    if holders.clone().any(|holder| chosen.contains(&holder) || !hasty.contains(&holder)) {
+        return chosen;
     }
-    let staying = hasty.iter().copied().find(has_copy).map_or_else(|| hasty.to_vec(), |holder| vec![holder]);
+    let staying = holders.next().map_or_else(|| hasty.to_vec(), |holder| vec![holder]);
     chosen.retain(|peer| !staying.contains(peer));
-    (staying.len() <= most).then(|| staying.into_iter().chain(chosen).take(most).collect())
+    let answers = |peer: &PeerId| copies.iter().any(|copy| copy.peer == *peer && copy.state.is_answer());
+    let (answering, silent): (Vec<PeerId>, Vec<PeerId>) = staying.into_iter().partition(answers);
+    chosen.truncate(most.saturating_sub(answering.len()));
+    [silent, answering, chosen].concat()
 }
 
 /// How a peer gives up a pin that is allocated to others.
@@ -176,14 +181,14 @@ mod tests {
             let copies = Vec::from_iter(states.iter().copied().map(copy));
             let peers = Vec::from_iter(copies.iter().map(|copy| copy.peer));
             let position = |peer| peers.iter().position(|other| *other == peer).expect("one of them");
-            spare(vec![peers[chosen]], &peers[1..], most, &copies)
-                .map(|all| Vec::from_iter(all.into_iter().map(position)))
+            Vec::from_iter(spare(vec![peers[chosen]], &peers[1..], most, &copies).into_iter().map(position))
         };
-        assert_eq!(spared(0, 1, &[Whole, Silent]), Some(vec![0]));
-        assert_eq!(spared(0, 1, &[Fetching, Silent, Whole]), Some(vec![2]));
-        assert_eq!(spared(0, 1, &[Fetching, CopyState::Failed(Reason::Other)]), Some(vec![1]));
-        assert_eq!(spared(0, 2, &[CopyState::Elsewhere, Silent]), Some(vec![1, 0]));
-        assert_eq!(spared(1, 1, &[Fetching, Silent, Fetching]), None);
+        assert_eq!(spared(0, 1, &[Whole, Silent]), [0]);
+        assert_eq!(spared(1, 1, &[Whole, Fetching, Whole]), [1], "ours keeps its copy until that is confirmed");
+        assert_eq!(spared(0, 1, &[Fetching, Silent, Whole]), [2]);
+        assert_eq!(spared(0, 1, &[Fetching, CopyState::Failed(Reason::Other)]), [1]);
+        assert_eq!(spared(0, 1, &[CopyState::Elsewhere, Silent]), [1, 0]);
+        assert_eq!(spared(1, 1, &[Fetching, Fetching, Fetching]), [1, 2]);
     }
 
     #[test]

@@ -1,14 +1,11 @@
 //! Asks the planner for the peers of a pin, and waits for the metrics of peers that have just arrived.
 
 use super::MainCluster;
-use crate::census::{Question, all_of};
 use crate::placement::Choice;
 use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::ports::sleep;
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::leaving::spare;
-use cluster_types::state::WaitReason;
-use cluster_types::{PeerId, Pin, PinType};
+use cluster_types::{PeerId, Pin};
 use std::time::Duration;
 
 /// For this time after a start, and after a peer has arrived, metrics can be on their way: a client that is refused
@@ -70,33 +67,6 @@ impl MainCluster {
             }
             return chosen;
         }
-    }
-
-    /// Every new allocation of an existing pin passes through this. A peer of the reference unpins at once what is
-    /// allocated to others, so it stays while it can have the only copy.
-    pub(super) async fn sparing(
-        &self,
-        before: Option<&Pin>,
-        after: &Pin,
-        chosen: Vec<PeerId>,
-    ) -> Result<Vec<PeerId>, ClusterError> {
-        let Some(before) = before.filter(|before| before.kind != PinType::Meta && !chosen.is_empty()) else {
-            return Ok(chosen);
-        };
-        let bridged = self.parts.consensus.history().into_iter().flat_map(|history| history.waits_for);
-        let bridged = bridged.filter(|wait| wait.reason == WaitReason::EarlierVersion).map(|wait| wait.peer);
-        let theirs = Vec::from_iter(bridged.filter(|peer| !before.is_remote_to(peer)));
-        if theirs.iter().all(|peer| chosen.contains(peer)) {
-            return Ok(chosen);
-        }
-        let asked = all_of(theirs.iter().chain(&chosen), &[before.cid]);
-        // In a box, because it is rare and large.
-        let tally = Box::pin(self.census.take(Question::Status, asked)).await;
-        let most = usize::try_from(after.options.replication_factor_max).unwrap_or(usize::MAX);
-        spare(chosen, &theirs, most, tally.of(&before.cid)).ok_or(ClusterError::NotReady(
-            "this pin cannot leave its Go peers now, because any of them can have the only copy: wait until a peer reports \
-             it as pinned, or unpin it",
-        ))
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.

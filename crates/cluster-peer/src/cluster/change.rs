@@ -77,15 +77,12 @@ impl MainCluster {
         let copies = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
         match new.kind {
             PinType::Data | PinType::Meta if copies(&new) == copies(&old) => {}
-            PinType::Data => {
-                let chosen = self.allocate(&new, Some(old.clone())).await?;
-                after.allocations = self.sparing(Some(&old), &new, chosen).await?;
-            }
+            PinType::Data => after.allocations = self.allocate(&new, Some(old.clone())).await?,
             PinType::Meta => self.check_copies(&new).await?,
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }
+        let edits = self.planner.edits(&before, &mut after, &renewed).await?;
         new.allocations.clone_from(&after.allocations);
-        let edits = requests::edits(new.cid, &before, &after, &renewed);
         let root = match new.kind {
             PinType::Meta => Some(Box::pin(self.checked_root(new.clone(), None)).await?),
             _ => None,

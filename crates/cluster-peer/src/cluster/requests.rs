@@ -113,7 +113,31 @@ impl MainCluster {
         replaces: bool,
         before: Requests,
     ) -> Result<Change<Requests>, ClusterError> {
-        let cid = pin.cid;
+        let after = self.with_request(owner, pin, purpose, replaces, &before).await?;
+        Ok(self.decide_set(owner, &before, after).await?.map(|(_, after)| after))
+    }
+
+    /// The change that leads to these requests, in which that of `owner` is new. Returns them, and their pin.
+    pub(super) async fn decide_set(
+        &self,
+        owner: &Owner,
+        before: &Requests,
+        mut after: Requests,
+    ) -> Result<Change<(Pin, Requests)>, ClusterError> {
+        let edits = self.planner.edits(before, &mut after, std::slice::from_ref(owner)).await?;
+        let pin = after.pin().ok_or(ClusterError::NotPinned)?;
+        Ok(Change::pinning(pin.clone(), edits, (pin, after)))
+    }
+
+    /// These requests together with a new one, and the peers for them.
+    pub(super) async fn with_request(
+        &self,
+        owner: &Owner,
+        pin: Pin,
+        purpose: Purpose,
+        replaces: bool,
+        before: &Requests,
+    ) -> Result<Requests, ClusterError> {
         let now = self.parts.clock.now().wall;
         let names_copies = names_copies(&pin);
         let mut after = before.clone();
@@ -134,12 +158,8 @@ impl MainCluster {
         }
         after.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), ..pin.clone() });
         requests::check_size(&after).map_err(invalid)?;
-        after.allocations = self.allocate_with(&pin, &before, &after).await?;
-        let combined = after.pin().ok_or(ClusterError::NotPinned)?;
-        if before.is_plain() && after.is_plain() {
-            return Ok(Change::shared(combined, after));
-        }
-        Ok(Change::pinning(combined, requests::edits(cid, &before, &after, std::slice::from_ref(owner)), after))
+        after.allocations = self.allocate_with(&pin, before, &after).await?;
+        Ok(after)
     }
 
     /// Checks a request, and completes it for its purpose.
@@ -179,18 +199,7 @@ impl MainCluster {
         before: &Requests,
         after: &Requests,
     ) -> Result<Vec<PeerId>, ClusterError> {
-        let Some(combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
-        let chosen = self.choose_with(request, before, after, combined.clone()).await?;
-        self.sparing(before.pin().as_ref(), &combined, chosen).await
-    }
-
-    async fn choose_with(
-        &self,
-        request: &Pin,
-        before: &Requests,
-        after: &Requests,
-        mut combined: Pin,
-    ) -> Result<Vec<PeerId>, ClusterError> {
+        let Some(mut combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
         let (given, (min, max)) = (&request.allocations, copies(&combined));
         if after.by_owner.len() == 1 && (min..=max).contains(&given.len()) {
             return Ok(given.clone());
@@ -240,12 +249,10 @@ impl MainCluster {
     /// The change that leaves only these requests, at no more peers than they need.
     pub(super) async fn decide_rest(&self, before: &Requests, mut after: Requests) -> Result<Change<()>, ClusterError> {
         let Some(pin) = before.pin() else { return Ok(Change::none(())) };
-        let cid = pin.cid;
         if let Some(rest) = after.pin().filter(|rest| rest.kind != PinType::Meta && copies(rest) != copies(&pin)) {
-            let chosen = self.allocate_rest(&rest, pin.clone()).await?;
-            after.allocations = self.sparing(Some(&pin), &rest, chosen).await?;
+            after.allocations = self.allocate_rest(&rest, pin).await?;
         }
-        Ok(Change::removing(requests::edits(cid, before, &after, &[]), ()))
+        Ok(Change::removing(self.planner.edits(before, &mut after, &[]).await?, ()))
     }
 
     /// The allocations for the requests that are left. If too few peers are up, the holders stay, up to the maximum.

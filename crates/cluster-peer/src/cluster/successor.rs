@@ -10,8 +10,8 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
+use cluster_core::pinset::follow;
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_core::pinset::{follow, requests};
 use cluster_types::copies::Counting;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::sync::Arc;
@@ -51,11 +51,13 @@ impl MainCluster {
         rest.by_owner.retain(|other, request| {
             !ends.contains(other) || request.kind != PinType::Data || is_in_place && *other == owner
         });
-        let (removal, before) = match is_in_place {
-            true => (Change::removing(requests::edits(old, &of_old, &rest, &[]), ()), rest),
-            false => (self.decide_rest(&of_old, rest).await?, of_new),
-        };
-        let request = self.decide_request(&owner, pin, Purpose::Successor(old), false, before).await?;
+        let purpose = Purpose::Successor(old);
+        if is_in_place {
+            let after = self.with_request(&owner, pin, purpose, false, &rest).await?;
+            return Ok(self.decide_set(&owner, &of_old, after).await?.map(|(_, logged)| (owner, logged)));
+        }
+        let removal = self.decide_rest(&of_old, rest).await?;
+        let request = self.decide_request(&owner, pin, purpose, false, of_new).await?;
         Ok(request.and(removal).map(|logged| (owner, logged)))
     }
 

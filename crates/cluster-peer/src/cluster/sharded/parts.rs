@@ -142,8 +142,7 @@ impl MainCluster {
             true => peers,
             false => self.allocate_with(request, &before, &after).await?,
         };
-        let pin = after.pin().ok_or(ClusterError::NotPinned)?;
-        Ok(Change::pinning(pin.clone(), requests::edits(pin.cid, &before, &after, std::slice::from_ref(owner)), pin))
+        Ok(self.decide_set(owner, &before, after).await?.map(|(pin, _)| pin))
     }
 }
 
