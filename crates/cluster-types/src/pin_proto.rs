@@ -103,6 +103,13 @@ impl Pin {
     }
 }
 
+/// How many allocations a stored pin has, as far as it can be read.
+#[must_use]
+pub fn count_allocations(stored: &[u8]) -> usize {
+    let mut fields = Reader(stored);
+    std::iter::from_fn(|| fields.field().ok()?).filter(|(number, _)| *number == tag::ALLOCATIONS).count()
+}
+
 impl Placement {
     /// The placement of a pin in its stored form. It reads only the fields that it needs. `None` if the pin has no
     /// placement (see [`of`](Self::of)), or cannot be read.

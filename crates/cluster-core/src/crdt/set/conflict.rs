@@ -11,6 +11,7 @@ use crate::crdt::bridge::stamp::is_element;
 use crate::crdt::draft::page;
 use bytes::Bytes;
 use cluster_types::follow::Followed;
+use cluster_types::pin_proto::count_allocations;
 use cluster_types::store::StoreError;
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use std::cmp::Reverse;
@@ -65,7 +66,7 @@ impl Row {
     fn cut_allocations(&self, cid: Cid) -> Option<Vec<PeerId>> {
         let winners = self.winners();
         let mut pin = match winners[..] {
-            [only] if is_element(only) => return None,
+            [only] if is_element(only) || count_allocations(&only.value) < 2 => return None,
             [only] => Pin::from_proto(&only.value, Some(cid)).ok()?,
             _ => self.requests(cid).ok()?.pin()?,
         };
