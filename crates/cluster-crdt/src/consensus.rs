@@ -11,6 +11,7 @@ use crate::shared::Shared;
 use crate::writer::{Order, Orders, Outbound, Writer, WriterParts};
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_component::PAGE_MAX;
 use cluster_component::burst::{Rarely, log_changes};
 use cluster_component::component::{Component, Consensus, Decision, Leadership, PinsetChange, StateRead, Verdict};
 use cluster_component::errors::{ConsensusError, StartError, TAKES_NO_MESSAGES};
@@ -19,6 +20,7 @@ use cluster_component::ports::{Accepts, BlockExchange, Clock, Entropy, PubSub, T
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_core::crdt::bridge::delta::decode_heads;
+use cluster_core::crdt::bridge::holding;
 use cluster_core::crdt::bridge::roster::Peers;
 use cluster_core::crdt::set::Space;
 use cluster_core::crdt::set::message::{Announcement, Message};
@@ -246,6 +248,7 @@ impl CrdtConsensus {
             pubsub: Arc::clone(&self.parts.pubsub),
             topic: Topic(format!("{}.history", self.config.cluster_name)),
             orders: orders.clone(),
+            shared: Arc::clone(&self.shared),
             greeted: self.greeted.subscribe(),
         };
         reports.start(peers, tasks);
@@ -514,6 +517,16 @@ impl Consensus for CrdtConsensus {
 
     fn history(&self) -> Option<HistoryInfo> {
         Some(self.shared.history.lock().clone())
+    }
+
+    fn held(&self, after: Option<&Cid>) -> Result<Vec<Cid>, ConsensusError> {
+        Ok(holding::held(&*self.parts.store, after, PAGE_MAX)?)
+    }
+
+    async fn release(&self, pins: Vec<Pin>) {
+        if let Ok(orders) = self.orders() {
+            orders.send(Order::event(Event::Release(pins))).await;
+        }
     }
 
     async fn message(&self, message: Bytes) -> Result<Bytes, ConsensusError> {

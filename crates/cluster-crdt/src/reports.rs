@@ -1,6 +1,7 @@
 //! Finds out which peers need the bridge: exchanges reports, and asks members that have sent none.
 
 use crate::calling::Caller;
+use crate::shared::Shared;
 use crate::writer::{Order, Orders};
 use bytes::Bytes;
 use cluster_component::ports::{PubSub, Topic, in_time};
@@ -26,6 +27,7 @@ pub(crate) struct Reports {
     pub(crate) pubsub: Arc<dyn PubSub>,
     pub(crate) topic: Topic,
     pub(crate) orders: Orders,
+    pub(crate) shared: Arc<Shared>,
     /// Changes when there are new peers.
     pub(crate) greeted: watch::Receiver<()>,
 }
@@ -33,7 +35,7 @@ pub(crate) struct Reports {
 impl Reports {
     /// `peers` returns what is known about the other peers at that moment.
     pub(crate) fn start(self, peers: impl Fn() -> Peers + Send + 'static, tasks: &TaskScope) {
-        let Self { settings, caller, pubsub, topic, orders, mut greeted } = self;
+        let Self { settings, caller, pubsub, topic, orders, shared, mut greeted } = self;
         // The members that have reported or were asked since they appeared.
         let known = Arc::new(Mutex::new(BTreeSet::new()));
         // Untrusted peers report too. If the queue is full, the next report or round will do.
@@ -50,15 +52,15 @@ impl Reports {
         let ((ask, unknown), clock) = (mpsc::channel(ASKED_MAX), Arc::clone(&caller.clock));
         tasks.spawn_until_stopped("crdt-versions", ask_for_versions(caller, unknown, orders.clone()));
         tasks.spawn_until_stopped("crdt-rounds", async move {
-            let report = Bytes::from(Report::of(&settings).encode_to_vec());
             loop {
+                let report = Bytes::from(Report::of(&settings, &shared.history.lock().waits_for).encode_to_vec());
                 let peers = peers();
                 let before = std::mem::take(&mut *known.lock());
                 // A follower needs the bridge only for peers that announce heads.
                 let others = peers.present.iter().filter(|peer| **peer != settings.me && !settings.is_follower);
                 known.lock().extend(others.filter(|peer| before.contains(*peer) || ask.try_send(**peer).is_ok()));
                 let _later = orders.try_send(Order::event(Event::Round(peers)));
-                if let Err(error) = pubsub.publish(&topic, report.clone()).await {
+                if let Err(error) = pubsub.publish(&topic, report).await {
                     tracing::debug!(%error, "cannot publish the report on this peer's version; retrying later");
                 }
                 let _either_way = in_time(&*clock, settings.patience / REPORTS, greeted.changed()).await;

@@ -29,8 +29,8 @@ impl<T> Change<T> {
         Self::removing(Vec::new(), result)
     }
 
-    /// Makes the root of sharded content the shared request.
-    pub(crate) fn root(pin: Pin, result: T) -> Self {
+    /// Makes this pin the shared request.
+    pub(crate) fn shared(pin: Pin, result: T) -> Self {
         Self::pinning(pin.clone(), vec![Edit::Request(Owner::SHARED, pin)], result)
     }
 

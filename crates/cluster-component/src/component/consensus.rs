@@ -206,6 +206,18 @@ pub trait Consensus: Component {
         None
     }
 
+    /// The next CIDs that peers of the reference still see allocated to their former holders. Those peers would unpin
+    /// them at once. It may wait for the disk.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn held(&self, _after: Option<&Cid>) -> Result<Vec<Cid>, ConsensusError> {
+        Ok(Vec::new())
+    }
+
+    /// Lets those peers see these [held](Self::held) pins as they are. Call it again for a pin that stays held.
+    async fn release(&self, _pins: Vec<Pin>) {}
+
     /// Removes everything that it has stored. Call it only before `start` or after `shutdown`.
     ///
     /// # Errors

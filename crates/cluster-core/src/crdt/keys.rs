@@ -32,6 +32,7 @@
 //! crdt_tombs   multihash, sort key       → this node's element was removed before the node arrived
 //! crdt_shown   sort key of a CID         → its living elements in the DAG; see `bridge/shown.rs`
 //!              0 number                  → sort keys whose elements may be out of date
+//!              0, 255, sort key          → empty: the DAG shows this pin with its former holders
 //! ```
 
 use cluster_types::store::Table;

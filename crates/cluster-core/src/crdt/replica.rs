@@ -9,7 +9,7 @@ use super::set::message::{Announcement, Reply, Request};
 use super::set::{Author, Set, Space, Step};
 use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
-use cluster_types::{Cid, Edit, HistoryInfo, PeerId, Time, Timestamp};
+use cluster_types::{Cid, Edit, HistoryInfo, PeerId, Pin, Time, Timestamp};
 use std::time::Duration;
 
 /// The settings of a peer.
@@ -56,6 +56,8 @@ pub enum Event {
     Missing(Cid),
     /// Begin to look for blocks that are missing below the heads.
     Repair,
+    /// These [held](bridge::holding) pins have their copies at their new holders.
+    Release(Vec<Pin>),
     /// Another peer has reported which version it runs.
     Report(PeerId, Report),
     /// These are the other peers now. It comes at regular intervals.
@@ -291,6 +293,7 @@ fn handle<'a>(event: Event, bridge: &mut bridge::Step<'a, '_>, records: &mut Ste
         Event::Heads(peer, heads) => bridge.heads(peer, heads)?,
         Event::Blocks(blocks) => bridge.blocks(blocks)?,
         Event::Missing(cid) => bridge.missing(cid),
+        Event::Release(pins) => bridge.release(pins)?,
         Event::Repair => bridge.repair()?,
         Event::Report(peer, report) => bridge.report(peer, report)?,
         Event::Round(peers) => {

@@ -89,26 +89,6 @@ pub fn is_settled(placement: &Placement, copies: &[PeerCopy], me: PeerId) -> boo
         && copies::count(allocated, Counting::Staying) >= copies::needed(placement.minimum)
 }
 
-/// Corrects the `chosen` peers of a pin, so that it does not leave its only copy. `hasty` are the holders so far that
-/// would unpin it at once. Only their `pinned` proves anything: they can report an error or a queue while their daemon has
-/// the content.
-///
-/// Those that stay replace chosen peers, so that there are at `most` so many. There are more if further ones can have the
-/// only copy. One that does not answer replaces nobody, because it may never return.
-#[must_use]
-pub fn spare(mut chosen: Vec<PeerId>, hasty: &[PeerId], most: usize, copies: &[PeerCopy]) -> Vec<PeerId> {
-    let mut holders = copies.iter().filter(|copy| copy.state.counts(Counting::Readable)).map(|copy| copy.peer);
-    if holders.clone().any(|holder| chosen.contains(&holder) || !hasty.contains(&holder)) {
-        return chosen;
-    }
-    let staying = holders.next().map_or_else(|| hasty.to_vec(), |holder| vec![holder]);
-    chosen.retain(|peer| !staying.contains(peer));
-    let answers = |peer: &PeerId| copies.iter().any(|copy| copy.peer == *peer && copy.state.is_answer());
-    let (answering, silent): (Vec<PeerId>, Vec<PeerId>) = staying.into_iter().partition(answers);
-    chosen.truncate(most.saturating_sub(answering.len()));
-    [silent, answering, chosen].concat()
-}
-
 /// How a peer gives up a pin that is allocated to others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
@@ -172,23 +152,6 @@ mod tests {
         assert_eq!(decided([copy(Confirmed), shared(Fetching)]), None);
         assert_eq!(decided([copy(Confirmed), copy(Silent)]), Some(Release::Unpin));
         assert_eq!(decided([copy(Checking), copy(Silent)]), None);
-    }
-
-    #[test]
-    fn a_peer_that_unpins_at_once_stays_while_it_can_have_the_only_copy() {
-        // The first peer is ours. Returns the positions of those that get the pin.
-        let spared = |chosen: usize, most, states: &[CopyState]| {
-            let copies = Vec::from_iter(states.iter().copied().map(copy));
-            let peers = Vec::from_iter(copies.iter().map(|copy| copy.peer));
-            let position = |peer| peers.iter().position(|other| *other == peer).expect("one of them");
-            Vec::from_iter(spare(vec![peers[chosen]], &peers[1..], most, &copies).into_iter().map(position))
-        };
-        assert_eq!(spared(0, 1, &[Whole, Silent]), [0]);
-        assert_eq!(spared(1, 1, &[Whole, Fetching, Whole]), [1], "ours keeps its copy until that is confirmed");
-        assert_eq!(spared(0, 1, &[Fetching, Silent, Whole]), [2]);
-        assert_eq!(spared(0, 1, &[Fetching, CopyState::Failed(Reason::Other)]), [1]);
-        assert_eq!(spared(0, 1, &[CopyState::Elsewhere, Silent]), [1, 0]);
-        assert_eq!(spared(1, 1, &[Fetching, Fetching, Fetching]), [1, 2]);
     }
 
     #[test]

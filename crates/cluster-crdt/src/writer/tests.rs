@@ -219,10 +219,11 @@ fn an_open_batch_outlives_a_full_disk_and_comes_before_later_changes() {
 #[test]
 fn a_dirty_store_is_checked_at_startup_and_marked_clean_when_complete() {
     let whole: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-    let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
+    let block = Node { delta: Delta { priority: 1, ..Delta::default() }, links: Vec::new() }.encode();
+    let head = delta::cid_of(&block);
     let (mut first, _queue, _fetched) = writer(&whole);
-    first.turn(Some(Order::event(heads(Vec::new()))));
-    first.step(Event::Local(vec![put(cid)])).expect("pinned");
+    first.apply(heads(vec![head]));
+    first.apply(Event::Blocks(vec![(head, block.into())]));
     graph::mark(&*whole, true).expect("marked");
 
     let (mut again, _queue, mut fetched) = writer(&whole);
@@ -232,7 +233,6 @@ fn a_dirty_store_is_checked_at_startup_and_marked_clean_when_complete() {
     assert!(fetched.try_recv().is_err(), "and nothing is asked for");
 
     // A row of the index is lost: the block of the head is missing.
-    let head = *again.replica.walks().heads().keys().next().expect("a head");
     let mut batch = Batch::new();
     batch.delete(Table::CrdtIndex, head.hash().to_bytes());
     whole.write(batch).expect("lost");

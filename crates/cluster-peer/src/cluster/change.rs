@@ -81,8 +81,8 @@ impl MainCluster {
             PinType::Meta => self.check_copies(&new).await?,
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }
-        let edits = self.planner.edits(&before, &mut after, &renewed).await?;
         new.allocations.clone_from(&after.allocations);
+        let edits = requests::edits(new.cid, &before, &after, &renewed);
         let root = match new.kind {
             PinType::Meta => Some(Box::pin(self.checked_root(new.clone(), None)).await?),
             _ => None,

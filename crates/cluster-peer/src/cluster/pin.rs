@@ -77,7 +77,7 @@ impl MainCluster {
             return Box::pin(async {
                 let root = self.checked(&Owner::SHARED, root, existing.as_ref(), now).await?;
                 self.check_copies(&root).await?;
-                Ok(Change::root(root.clone(), Logged::Root(Box::new(self.checked_root(root, None).await?))))
+                Ok(Change::shared(root.clone(), Logged::Root(Box::new(self.checked_root(root, None).await?))))
             })
             .await;
         }
@@ -87,9 +87,8 @@ impl MainCluster {
             let change = Box::pin(self.decide_request(&Owner::SHARED, pin, Purpose::Pin, replaces, requests)).await?;
             return Ok(change.map(Logged::Requests));
         }
-        let after = Requests::shared(self.prepared(pin, existing, now).await?);
-        let change = self.decide_set(&Owner::SHARED, &requests, after).await?;
-        Ok(change.map(|(pin, _)| Logged::Pin(pin)))
+        let pin = self.prepared(pin, existing, now).await?;
+        Ok(Change::shared(pin.clone(), Logged::Pin(pin)))
     }
 
     async fn finish_pin(&self, logged: Logged) -> Result<Pin, ClusterError> {

@@ -5,7 +5,7 @@
 use super::MainCluster;
 use crate::backoff::backoff_after;
 use crate::census::CALL_TIMEOUT;
-use crate::census::{Question, holders_of};
+use crate::census::{Question, all_of, holders_of};
 use crate::drain::CommonPins;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -16,6 +16,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::drain::pace::{Left, Pace};
 use cluster_core::pinset::leaving::may_leave;
+use cluster_types::copies::CopyState;
 use cluster_types::drain::count_waiting;
 use cluster_types::{DrainProgress, DrainState, PeerId, Pin, Waiting};
 use futures::StreamExt;
@@ -125,6 +126,17 @@ impl MainCluster {
             for pins in extended.chunks(PINS_AT_ONCE) {
                 self.count_unconfirmed(pins, &mut waiting).await;
             }
+        }
+        // It can also have the only copy of a pin that is no longer allocated to it.
+        let mut pages = Arc::clone(&self.planner).held();
+        while let Some(page) = pages.next().await {
+            let mut pins = page?;
+            pins.retain(|pin| pin.is_remote_to(&peer));
+            let cids = Vec::from_iter(pins.iter().map(|pin| pin.cid));
+            let tally = self.census.take(Question::Status, all_of([&peer], &cids)).await;
+            pins.retain(|pin| tally.of(&pin.cid).iter().any(|copy| copy.state != CopyState::Elsewhere));
+            pins.iter_mut().for_each(|pin| pin.allocations.retain(|holder| !replaced.contains(holder)));
+            self.count_unconfirmed(&pins, &mut waiting).await;
         }
         Ok(waiting)
     }

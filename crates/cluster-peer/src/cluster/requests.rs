@@ -114,19 +114,7 @@ impl MainCluster {
         before: Requests,
     ) -> Result<Change<Requests>, ClusterError> {
         let after = self.with_request(owner, pin, purpose, replaces, &before).await?;
-        Ok(self.decide_set(owner, &before, after).await?.map(|(_, after)| after))
-    }
-
-    /// The change that leads to these requests, in which that of `owner` is new. Returns them, and their pin.
-    pub(super) async fn decide_set(
-        &self,
-        owner: &Owner,
-        before: &Requests,
-        mut after: Requests,
-    ) -> Result<Change<(Pin, Requests)>, ClusterError> {
-        let edits = self.planner.edits(before, &mut after, std::slice::from_ref(owner)).await?;
-        let pin = after.pin().ok_or(ClusterError::NotPinned)?;
-        Ok(Change::pinning(pin.clone(), edits, (pin, after)))
+        Ok(setting(owner, &before, after)?.map(|(_, after)| after))
     }
 
     /// These requests together with a new one, and the peers for them.
@@ -249,10 +237,11 @@ impl MainCluster {
     /// The change that leaves only these requests, at no more peers than they need.
     pub(super) async fn decide_rest(&self, before: &Requests, mut after: Requests) -> Result<Change<()>, ClusterError> {
         let Some(pin) = before.pin() else { return Ok(Change::none(())) };
+        let cid = pin.cid;
         if let Some(rest) = after.pin().filter(|rest| rest.kind != PinType::Meta && copies(rest) != copies(&pin)) {
             after.allocations = self.allocate_rest(&rest, pin).await?;
         }
-        Ok(Change::removing(self.planner.edits(before, &mut after, &[]).await?, ()))
+        Ok(Change::removing(requests::edits(cid, before, &after, &[]), ()))
     }
 
     /// The allocations for the requests that are left. If too few peers are up, the holders stay, up to the maximum.
@@ -271,6 +260,17 @@ impl MainCluster {
             chosen => chosen,
         }
     }
+}
+
+/// The change that leads to these requests, in which that of `owner` is new. Returns them, and their pin.
+pub(super) fn setting(
+    owner: &Owner,
+    before: &Requests,
+    after: Requests,
+) -> Result<Change<(Pin, Requests)>, ClusterError> {
+    let pin = after.pin().ok_or(ClusterError::NotPinned)?;
+    let edits = requests::edits(pin.cid, before, &after, std::slice::from_ref(owner));
+    Ok(Change::pinning(pin.clone(), edits, (pin, after)))
 }
 
 /// Whether a client has chosen the copies, and not left them to the defaults.

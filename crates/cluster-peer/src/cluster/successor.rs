@@ -2,6 +2,7 @@
 //! are in `cluster_core::pinset::replaced`.
 
 use super::MainCluster;
+use super::requests::setting;
 use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -54,7 +55,7 @@ impl MainCluster {
         let purpose = Purpose::Successor(old);
         if is_in_place {
             let after = self.with_request(&owner, pin, purpose, false, &rest).await?;
-            return Ok(self.decide_set(&owner, &of_old, after).await?.map(|(_, logged)| (owner, logged)));
+            return Ok(setting(&owner, &of_old, after)?.map(|(_, logged)| (owner, logged)));
         }
         let removal = self.decide_rest(&of_old, rest).await?;
         let request = self.decide_request(&owner, pin, purpose, false, of_new).await?;

@@ -89,9 +89,9 @@ impl MainCluster {
         let drain =
             PingNotes { draining: self.own_drain.is_on(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
         let ipfs_down = self.daemon_is_down.load(Ordering::Relaxed);
-        let raft = self.parts.consensus.key() == "raft";
-        let notes = Notes { drain, follower: self.config.follower_mode, ipfs_down, raft, keeps: true };
-        let ping = self.ping_of(self.parts.rpc.me(), notes.with(value, self.roster.absent_hasty()));
+        let notes =
+            Notes { drain, follower: self.config.follower_mode, ipfs_down, raft: self.parts.consensus.key() == "raft" };
+        let ping = self.ping_of(self.parts.rpc.me(), notes.with(value));
         if let Err(error) = self.parts.monitor.publish(ping).await {
             tracing::warn!(%error, "the ping could not be published");
         }

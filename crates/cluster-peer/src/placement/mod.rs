@@ -3,10 +3,10 @@
 //! [`Roster`] knows the members, and gives the facts that the planner and the health report share. [`Planner`] is the
 //! worker: `choice` finds the peers that can take a pin, `lacking` lists what one does not have yet, `pass` plans and logs the
 //! moves of many pins, `repair` decides when to do that, and `rebalance` and `removal` do it on request. `majority`
-//! asks whether this peer can act by itself, and `hasty` protects the copies at peers of the reference.
+//! asks whether this peer can act by itself, and `held` when peers of the reference can give up their copies.
 
 mod choice;
-mod hasty;
+mod held;
 mod lacking;
 mod majority;
 mod pass;

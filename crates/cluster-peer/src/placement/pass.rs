@@ -112,13 +112,8 @@ impl Planner {
     }
 
     /// Logs the new placements, together, so that they share a sync. Returns how many. A pin that was changed or
-    /// unpinned since it was read stays as it is. Only a peer that is being `removed` loses a pin whatever it holds.
-    pub(super) async fn log_all(&self, mut moves: Vec<Move>, removed: Option<PeerId>) -> Result<usize, ClusterError> {
-        let most = |pin: &Pin, chosen: &[PeerId]| {
-            chosen.len().max(usize::try_from(pin.options.replication_factor_max).unwrap_or(0))
-        };
-        self.spare_hasty(&mut moves, most, removed).await?;
-        moves.retain(|(pin, allocations)| BTreeSet::from_iter(allocations) != BTreeSet::from_iter(&pin.allocations));
+    /// unpinned since it was read stays as it is.
+    pub(super) async fn log_all(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
         if moves.is_empty() {
             return Ok(0);
         }
@@ -150,6 +145,6 @@ impl Planner {
         if !self.hears_majority().await? {
             return Err(ClusterError::NotReady("most members do not answer, so this peer moves no copies"));
         }
-        self.log_all(moves, None).await
+        self.log_all(moves).await
     }
 }

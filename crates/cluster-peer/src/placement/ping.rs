@@ -18,19 +18,14 @@ pub(crate) struct Notes {
     /// Whether the peer uses raft. With crdt, every other peer that sends pings is a member.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) raft: bool,
-    /// Whether the peer keeps a copy that is allocated to others until they have confirmed theirs.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub(crate) keeps: bool,
 }
 
 #[derive(Serialize, Deserialize, Default)]
-struct Parts {
+struct Both {
     #[serde(flatten)]
     value: PingValue,
     #[serde(flatten)]
     notes: Notes,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    absent: Vec<PeerId>,
 }
 
 impl Notes {
@@ -39,14 +34,9 @@ impl Notes {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    /// Whether they can be from a peer of the reference, which sends none. Neither do earlier versions, most of the time.
-    pub(super) fn is_empty(self) -> bool {
-        self == Self::default()
-    }
-
-    /// The value of a ping: all parts as one JSON object. See [`Heard::absent`].
-    pub(crate) fn with(self, value: &PingValue, absent: Vec<PeerId>) -> String {
-        serde_json::to_string(&Parts { value: value.clone(), notes: self, absent }).unwrap_or_default()
+    /// The value of a ping: both parts as one JSON object.
+    pub(crate) fn with(self, value: &PingValue) -> String {
+        serde_json::to_string(&Both { value: value.clone(), notes: self }).unwrap_or_default()
     }
 }
 
@@ -58,14 +48,12 @@ pub(super) struct Heard {
     pub(super) name: String,
     pub(super) daemon: Option<PeerId>,
     pub(super) notes: Notes,
-    /// The missing members that can run the reference. A peer that has joined later has never seen them.
-    pub(super) absent: Vec<PeerId>,
 }
 
 impl Heard {
     pub(super) fn of(text: String) -> Self {
-        let Parts { value, notes, absent } = serde_json::from_str(&text).unwrap_or_default();
-        Self { text, name: value.peer_name, daemon: value.ipfs_id, notes, absent }
+        let Both { value, notes } = serde_json::from_str(&text).unwrap_or_default();
+        Self { text, name: value.peer_name, daemon: value.ipfs_id, notes }
     }
 }
 
@@ -76,20 +64,13 @@ mod tests {
     #[test]
     fn earlier_versions_read_a_ping_with_all_notes() {
         let value = PingValue { peer_name: "one".into(), ipfs_id: Some(PeerId::random()), ..PingValue::default() };
-        let notes = Notes {
-            drain: PingNotes { draining: true, left: false },
-            follower: true,
-            ipfs_down: true,
-            raft: true,
-            keeps: true,
-        };
-        let absent = vec![PeerId::random()];
+        let notes =
+            Notes { drain: PingNotes { draining: true, left: false }, follower: true, ipfs_down: true, raft: true };
 
-        let heard = Heard::of(notes.with(&value, absent.clone()));
+        let heard = Heard::of(notes.with(&value));
 
         assert_eq!((heard.notes, heard.daemon, &*heard.name), (notes, value.ipfs_id, "one"));
-        assert_eq!(heard.absent, absent);
         assert_eq!(PingNotes::of(&heard.text), notes.drain);
-        assert_eq!(Notes::default().with(&value, Vec::new()), PingNotes::default().with(&value));
+        assert_eq!(Notes::default().with(&value), PingNotes::default().with(&value));
     }
 }

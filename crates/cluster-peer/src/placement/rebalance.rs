@@ -144,9 +144,7 @@ impl Planner {
         let pin_at =
             |at: &[PeerId]| Ok::<_, ClusterError>(self.state.get(&planned.cid)?.filter(|p| p.allocations == at));
         let Some(pin) = pin_at(&planned.before)? else { return Ok(true) };
-        if self.log_with_majority(vec![(pin, planned.after.clone())]).await? == 0 {
-            return Ok(pin_at(&planned.before)?.is_none());
-        }
+        self.log_with_majority(vec![(pin, planned.after.clone())]).await?;
         self.consensus.wait_for_sync().await?;
         let (begun, new) = (self.clock.now().mono, planned.new_holders());
         while self.clock.now().mono < begun + COPY_MAX {

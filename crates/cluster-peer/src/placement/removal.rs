@@ -36,7 +36,7 @@ impl Planner {
         let mut pass = self.pass_without(peer, Fate::Removed).await?;
         let (mut moved, mut pages) = (0, self.pins_of(peer));
         while let Some(page) = pages.next().await {
-            moved += self.log_all(pass.moves(page?, Goal::Copies).await?, Some(peer)).await?;
+            moved += self.log_all(pass.moves(page?, Goal::Copies).await?).await?;
         }
         Ok(moved)
     }

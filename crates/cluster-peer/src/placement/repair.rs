@@ -257,7 +257,7 @@ impl Repairs {
             let moves = pass.moves(movable, goal).await?;
             let moved = match self.majority {
                 Some(_) => self.planner.log_with_majority(moves).await?,
-                None => self.planner.log_all(moves, None).await?,
+                None => self.planner.log_all(moves).await?,
             };
             done.moved += moved;
             done.stuck += count - moved;

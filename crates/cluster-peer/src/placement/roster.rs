@@ -23,9 +23,6 @@ const PREFIX: &[u8] = b"member/";
 /// The most members that are stored. A cluster that trusts everybody can be joined by anybody who has its secret.
 const MEMBERS_MAX: usize = 10_000;
 
-/// The most missing members that a ping names. Each takes 55 bytes.
-const ABSENT_MAX: usize = 32;
-
 /// Whether this peer is draining.
 pub(crate) type IsDraining = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -80,8 +77,6 @@ struct Row {
     name: String,
     /// Whether it was lost, and its site has not got its copies back since.
     was_lost: bool,
-    /// Whether its last ping has shown that it does not run the reference.
-    keeps: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -156,9 +151,7 @@ impl Roster {
                 if ping.notes.follower || !self.consensus.trusts(peer) {
                     rows.known.remove(peer);
                 } else if members.contains(peer) && (rows.known.len() < MEMBERS_MAX || rows.known.contains_key(peer)) {
-                    let row = rows.known.entry(*peer).or_default();
-                    row.name.clone_from(&ping.name);
-                    row.keeps = !ping.notes.is_empty();
+                    rows.known.entry(*peer).or_default().name.clone_from(&ping.name);
                 }
             }
             rows.known.retain(|peer, _| members.contains(peer) || !self.is_out(peer, &members));
@@ -253,35 +246,6 @@ impl Roster {
         }
         let last_ping = || self.monitor.latest_for("ping", peer);
         self.consensus.has_left(peer) || last_ping().is_some_and(|ping| PingNotes::of(&ping.value).left)
-    }
-
-    /// Whether a peer can be one of the reference, which unpins at once what is allocated to others. That includes every
-    /// peer that this one knows nothing about.
-    pub(super) fn may_be_hasty(&self, peer: &PeerId) -> bool {
-        if *peer == self.me || self.consensus.key() != "crdt" || self.consensus.has_left(peer) {
-            return false;
-        }
-        match self.monitor.latest_for("ping", peer).filter(|ping| !ping.value.is_empty()) {
-            Some(ping) => Heard::of(ping.value).notes.is_empty(),
-            None => !self.rows.lock().known.get(peer).is_some_and(|row| row.keeps),
-        }
-    }
-
-    /// The missing members that [may be hasty](Self::may_be_hasty), for a ping.
-    pub(crate) fn absent_hasty(&self) -> Vec<PeerId> {
-        let present = self.monitor.senders("ping");
-        let absent = Vec::from_iter(self.rows.lock().known.keys().copied().filter(|peer| !present.contains(peer)));
-        absent.into_iter().filter(|peer| self.may_be_hasty(peer)).take(ABSENT_MAX).collect()
-    }
-
-    /// The members that can hold a pin for all peers: those that this peer knows, and those that others miss.
-    pub(super) async fn all_known(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let mut members = self.voters().await?;
-        members.extend(self.consensus.peers().await?);
-        members.extend(self.consensus.history().into_iter().flat_map(|history| history.waits_for).map(|it| it.peer));
-        let trusted = self.pings().into_iter().filter(|(peer, _)| self.consensus.trusts(peer));
-        members.extend(trusted.flat_map(|(_, ping)| ping.absent.clone()));
-        Ok(members)
     }
 
     /// The name of a peer, from its latest ping or its row. Empty if it is not known.

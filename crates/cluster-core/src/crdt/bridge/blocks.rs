@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
-use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
+use cluster_types::store::{DatastoreRead, StoreError, Table};
 use data_encoding::BASE32_NOPAD;
 use std::ops::Range;
 
@@ -29,10 +29,6 @@ pub fn by_hash(store: &dyn DatastoreRead, multihash: &[u8]) -> Result<Option<Byt
 
 pub(in crate::crdt) fn by_number(store: &dyn DatastoreRead, number: u64) -> Result<Option<Bytes>, StoreError> {
     store.get(Table::CrdtBlocks, &number.to_be_bytes())?.map(unpack).transpose()
-}
-
-pub(super) fn put(batch: &mut Batch, number: u64, block: &[u8]) {
-    batch.put(Table::CrdtBlocks, number.to_be_bytes().to_vec(), pack(block));
 }
 
 /// Packs any bytes without loss, so it does not matter how their author has ordered or encoded the fields.

@@ -55,7 +55,8 @@ impl Step<'_, '_> {
     /// Shows the keys that this step has touched, or queues them.
     pub(super) fn follow(&mut self, are_own: bool) -> Result<(), StoreError> {
         let touched: BTreeSet<Bytes> = std::mem::take(&mut self.pins.touched).into_iter().collect();
-        if are_own && self.pins.set.is_audited() {
+        // A new DAG can still lack the elements that name the former holders.
+        if are_own && self.pins.set.is_audited() && self.bridge.state.sweep.is_none() {
             return self.show(touched, false);
         }
         let mut keys = Vec::new();

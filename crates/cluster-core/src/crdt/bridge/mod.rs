@@ -2,11 +2,13 @@
 //! (go-ds-crdt 0.6.8). It exists only while [`roster`] knows such a peer, and its DAG never forgets.
 //!
 //! [`delta`], [`stamp`] and [`blocks`] are the forms of nodes. `walking` gets nodes, and `reading` applies them to the
-//! set. `shown` has what the DAG shows of each pin; `writing` corrects that, and `catching_up` decides when.
+//! set. `shown` has what the DAG shows of each pin; `writing` corrects that, and `catching_up` decides when. [`holding`]
+//! keeps a pin at its former holders there.
 
 pub mod blocks;
 mod catching_up;
 pub mod delta;
+pub mod holding;
 mod reading;
 pub mod roster;
 mod shown;
@@ -27,7 +29,7 @@ use bytes::Bytes;
 use cluster_types::store::{DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, CompactionStage, HistoryInfo, PeerId, Timestamp};
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
@@ -147,6 +149,9 @@ pub(super) struct Step<'a, 'b> {
     before: State,
     /// The rows of `crdt_shown` that this step changes. A pin can get thousands of elements in it.
     changed: BTreeMap<Bytes, shown::Shown>,
+    values: holding::Values,
+    /// The sort keys of the pins that are no longer held.
+    released: BTreeSet<Bytes>,
     fetch: Vec<Wanted>,
     has_new_head: bool,
 }
@@ -158,6 +163,8 @@ impl<'a, 'b> Step<'a, 'b> {
             bridge,
             pins,
             changed: BTreeMap::new(),
+            values: holding::Values::new(),
+            released: BTreeSet::new(),
             fetch: Vec::new(),
             has_new_head: false,
         }
@@ -178,13 +185,14 @@ impl<'a, 'b> Step<'a, 'b> {
         self.open_if_needed()
     }
 
-    /// The bridge closes only when it has read what it can.
+    /// The bridge closes only when it has read what it can, and holds no pin.
     pub(super) fn round(&mut self, peers: Peers) -> Result<(), StoreError> {
         let (linger, now, bridge) = (self.linger(), self.pins.now.mono, &mut *self.bridge);
         bridge.roster.round(peers, self.pins.now, &mut self.pins.draft.batch);
         let is_reading = bridge.is_fetching(now) || bridge.has_seal_to_apply() || !bridge.sealed.is_empty();
         let is_unneeded = bridge.state.mode() == Mode::Open && !bridge.roster.needs_bridge();
-        if is_unneeded && now >= *bridge.unneeded_since.get_or_insert(now) + linger && !is_reading {
+        let is_over = is_unneeded && now >= *bridge.unneeded_since.get_or_insert(now) + linger && !is_reading;
+        if is_over && holding::held(self.pins.draft.store, None, 1)?.is_empty() {
             self.close();
         }
         self.open_if_needed()

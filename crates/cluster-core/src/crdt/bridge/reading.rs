@@ -51,7 +51,7 @@ impl Step<'_, '_> {
         self.bridge.state.next_node += 1;
         draft.set(Table::CrdtIndex, &multihash, Some([&number.to_be_bytes()[..], &[1]].concat()));
         draft.set(Table::CrdtNodes, &number.to_be_bytes(), Some(multihash.clone()));
-        blocks::put(&mut draft.batch, number, block);
+        draft.set(Table::CrdtBlocks, &number.to_be_bytes(), Some(blocks::pack(block)));
         if delta.stamp.as_ref().is_none_or(|stamp| !stamp.is_cleanup) {
             for tombstones in delta.tombstones.chunk_by(|a, b| a.key == b.key) {
                 self.read_tombstones(tombstones, is_of_bridge(delta), news)?;

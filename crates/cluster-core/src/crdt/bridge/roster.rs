@@ -39,7 +39,7 @@ pub struct Peers {
 }
 
 /// What a peer reports to the others. The default stands for a peer that needs the bridge.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Report {
     #[prost(uint64, tag = "1")]
     valid_ms: u64,
@@ -50,14 +50,27 @@ pub struct Report {
     has_set: bool,
     #[prost(bool, tag = "6")]
     is_follower: bool,
+    /// The peer that needs the bridge and was seen last, and when, in seconds since 1970. So peers that join while it is
+    /// away get the DAG, too.
+    #[prost(bytes = "vec", tag = "20")]
+    awaited: Vec<u8>,
+    #[prost(int64, tag = "21")]
+    awaited_seen: i64,
 }
 
 impl Report {
-    /// The report of a peer with these settings.
+    /// The report of a peer with these settings, whose bridge waits for these peers.
     #[must_use]
-    pub fn of(settings: &Settings) -> Self {
-        let valid_ms = settings.patience.as_millis().try_into().unwrap_or(u64::MAX);
-        Self { valid_ms, waits: true, has_set: true, is_follower: settings.is_follower }
+    pub fn of(settings: &Settings, waits_for: &[CompactionWait]) -> Self {
+        let awaited = waits_for.iter().rfind(|wait| wait.reason == WaitReason::EarlierVersion);
+        Self {
+            valid_ms: settings.patience.as_millis().try_into().unwrap_or(u64::MAX),
+            waits: true,
+            has_set: true,
+            is_follower: settings.is_follower,
+            awaited: awaited.map(|wait| wait.peer.to_bytes()).unwrap_or_default(),
+            awaited_seen: awaited.map_or(0, |wait| wait.last_seen.unix_secs()),
+        }
     }
 }
 
@@ -121,6 +134,11 @@ impl Roster {
         waits
     }
 
+    /// Whether a peer can be one that follows the DAG. That includes those that this peer has never heard of.
+    pub(super) fn may_read_dag(&self, peer: &PeerId) -> bool {
+        *peer != self.settings.me && !self.current.contains_key(peer) && !self.peers.removed.contains(peer)
+    }
+
     /// How many peers with lower IDs can write the DAG.
     pub(super) fn rank(&self) -> u32 {
         let writers =
@@ -133,8 +151,18 @@ impl Roster {
         if !report.has_set {
             return self.note_earlier(from, now.wall, batch);
         }
+        let seen = Timestamp::from_unix(report.awaited_seen, 0).min(now.wall);
+        if let Ok(awaited) = PeerId::from_bytes(&report.awaited)
+            && self.trusts(&from)
+            && !self.earlier.contains_key(&awaited)
+            && !self.peers.removed.contains(&awaited)
+            && now.wall.saturating_since(seen) <= self.settings.retention
+        {
+            self.note_earlier(awaited, seen, batch);
+        }
         if self.current.len() < ROSTER_MAX {
-            self.current.insert(from, (report, now.mono.saturating_add(Duration::from_millis(report.valid_ms))));
+            let until = now.mono.saturating_add(Duration::from_millis(report.valid_ms));
+            self.current.insert(from, (report, until));
         }
         if self.earlier.remove(&from).is_some() {
             batch.delete(Table::CrdtMeta, key(&from));

@@ -33,8 +33,16 @@ impl Step<'_, '_> {
     pub(super) fn stale(&mut self, key: &[u8]) -> Result<Option<Stale>, StoreError> {
         let Ok(cid) = Cid::from_sort_key(key) else { return Ok(None) };
         let (row, shown) = (self.pins.row(key)?, self.shown(key)?);
+        let floor = self.bridge.state.floor;
         let pin = row.stored_pin(cid);
-        Ok((!shown.shows(&row, pin.as_deref(), self.bridge.state.floor)).then_some(Stale { cid, row, pin, shown }))
+        let is_shown = shown.shows(&row, pin.as_deref(), floor);
+        let held = match pin.as_deref().filter(|_| !is_shown && !self.released.contains(key)) {
+            Some(pin) => self.with_former_holders(cid, pin, &shown)?,
+            None => None,
+        };
+        self.set_held(key, held.is_some())?;
+        let is_shown = is_shown || held.is_some() && shown.shows(&row, held.as_deref(), floor);
+        Ok((!is_shown).then_some(Stale { cid, row, pin: held.or(pin), shown }))
     }
 
     /// Brings the elements of these sort keys up to date.

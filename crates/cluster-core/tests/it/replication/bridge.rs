@@ -4,13 +4,13 @@ use super::peer::{Peer, id, pin, put, unpin};
 use super::plain::Plain;
 use bytes::Bytes;
 use cluster_core::crdt::bridge::delta::{Delta, Element, Node, cid_of, key_of_cid};
-use cluster_core::crdt::bridge::roster::Peers;
+use cluster_core::crdt::bridge::roster::{Peers, Report};
 use cluster_core::crdt::keys::BRIDGE_TABLES;
 use cluster_core::crdt::{Effect, Event};
 use cluster_core::pinset::PIN_BYTES_MAX;
 use cluster_testkit::chance::numbered_cid;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Table};
-use cluster_types::{Cid, Edit, Owner};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin};
 use std::time::Duration;
 
 fn node(priority: u64, links: Vec<Cid>) -> (Cid, Bytes) {
@@ -59,6 +59,78 @@ fn the_dag_is_dropped_when_its_last_peer_is_removed_and_built_again_for_the_next
     let mut plain = Plain::default();
     plain.meet(&mut peer);
     assert_eq!((plain.pinset(), plain.pinset().len()), (peer.pinset(), 50));
+}
+
+/// The first pin with so many copies at these peers.
+fn placed(copies: i32, peers: &[u64]) -> Pin {
+    let mut pin = Pin { allocations: peers.iter().copied().map(id).collect(), ..pin(0, "") };
+    pin.options.replication_factor_min = copies;
+    pin.options.replication_factor_max = copies;
+    pin
+}
+
+/// The holders of the first pin, as the reference sees them. `None`: all peers.
+fn holders(plain: &mut Plain, peer: &mut Peer) -> Option<Vec<PeerId>> {
+    plain.meet(peer);
+    let pin = Pin::from_proto(&plain.pinset()[&numbered_cid(0)], None).expect("a pin");
+    (!pin.is_everywhere()).then_some(pin.allocations)
+}
+
+#[test]
+fn the_reference_sees_a_pin_at_its_former_holders_until_it_is_released() {
+    for (first, held) in [(placed(-1, &[]), None), (placed(2, &[1, 99]), Some(vec![id(99), id(1)]))] {
+        let mut peer = Peer::bridging(1);
+        let mut plain = Plain::default();
+        plain.change(first.cid, Some(first.to_proto()));
+        plain.meet(&mut peer);
+
+        peer.edit([Edit::Request(Owner::SHARED, placed(1, &[1]))]);
+        assert_eq!(holders(&mut plain, &mut peer), held);
+        let mut other = Peer::new(2);
+        other.step(Event::Report(id(1), Report::of(&peer.settings, &[])));
+        plain.meet(&mut other);
+        assert_eq!([peer.restarted().held(), other.held()], [[placed(1, &[1])], [placed(1, &[1])]]);
+
+        peer.step(Event::Release(vec![placed(1, &[2])]));
+        assert_eq!(holders(&mut plain, &mut peer), held, "that was decided for other holders");
+        peer.step(Event::Release(peer.held()));
+        assert_eq!(holders(&mut plain, &mut peer), Some(vec![id(1)]));
+        plain.meet(&mut other);
+        assert_eq!([peer.held(), other.held()], [[], []]);
+    }
+}
+
+#[test]
+fn a_pin_that_loses_a_holder_only_in_a_conflict_is_held_and_keeps_the_dag() {
+    let [mut one, mut other] = [1, 2].map(Peer::bridging);
+    let mut plain = Plain::default();
+    let users = ["ann", "bob"].map(Owner::user);
+    one.edit([Edit::Request(Owner::SHARED, placed(1, &[1]))]);
+    one.edit(users.clone().map(|user| Edit::Request(user, placed(2, &[1, 99]))));
+    other.pull(&mut one);
+
+    one.edit([Edit::Withdraw(numbered_cid(0), users[0].clone())]);
+    other.edit([Edit::Withdraw(numbered_cid(0), users[1].clone())]);
+    one.pull(&mut other);
+
+    assert_eq!(holders(&mut plain, &mut one), Some(vec![id(99), id(1)]));
+    for _ in 0..3 {
+        one.now += one.settings.retention;
+        one.step(Event::Round(Peers::default()));
+        one.rest();
+    }
+    assert_eq!(one.held(), [placed(1, &[1])]);
+}
+
+#[test]
+fn a_peer_that_joins_while_the_reference_is_away_opens_its_bridge() {
+    let old = Peer::bridging(1);
+    let waits = |peer: &Peer| peer.replica.history(Default::default()).waits_for;
+    let mut new = Peer::new(2);
+
+    new.step(Event::Report(id(1), Report::of(&old.settings, &waits(&old))));
+
+    assert_eq!(waits(&new), waits(&old));
 }
 
 /// `Plain` checks the size of each block.

@@ -1,8 +1,8 @@
 //! A replica with its store and its clock.
 
 use bytes::Bytes;
-use cluster_core::crdt::bridge::blocks;
 use cluster_core::crdt::bridge::roster::Report;
+use cluster_core::crdt::bridge::{blocks, holding};
 use cluster_core::crdt::set::message::{Message, Reply, Request};
 use cluster_core::crdt::set::{Author, Row, Space};
 use cluster_core::crdt::{Effect, Event, Replica, ReplicaError, Settings, stored};
@@ -115,6 +115,11 @@ impl Peer {
             self.now = self.now.max(at);
             self.step(Event::Work);
         }
+    }
+
+    pub(crate) fn held(&self) -> Vec<Pin> {
+        let cids = holding::held(&self.store, None, usize::MAX).expect("read");
+        cids.into_iter().map(|cid| self.requests(cid).pin().expect("a held pin exists")).collect()
     }
 
     /// Hears another peer, and sends it at most this many requests. Returns the bytes of the replies.

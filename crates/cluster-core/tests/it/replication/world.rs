@@ -227,7 +227,8 @@ impl World {
 
     /// `removes`: whether all absent peers count as removed.
     fn round(&mut self, at: usize, removes: bool) {
-        let ours = self.members.iter().map(|member| (member.peer.settings.me, Report::of(&member.peer.settings)));
+        let report = |peer: &Peer| Report::of(&peer.settings, &peer.replica.history(Default::default()).waits_for);
+        let ours = self.members.iter().map(|member| (member.peer.settings.me, report(&member.peer)));
         let reports: Vec<_> = ours.chain(self.plains.iter().map(|(id, _)| (*id, Report::default()))).collect();
         let mut peers = Peers::default();
         for (peer, report) in reports {
@@ -412,6 +413,7 @@ impl World {
         (0..all * all).for_each(|pair| self.walk(pair / all, pair % all, usize::MAX));
         for at in 0..ours {
             self.members[at].peer.wanted().into_iter().for_each(|cid| self.step(at, Event::Missing(cid)));
+            self.step(at, Event::Release(self.members[at].peer.held()));
             self.announce(at);
         }
         for _ in 0..100_000 {

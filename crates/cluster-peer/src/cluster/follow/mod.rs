@@ -83,7 +83,7 @@ impl MainCluster {
                 if after.pin().as_ref().map(copies) != before.pin().as_ref().map(copies) {
                     after.allocations = self.allocate_with(&request, &before, &after).await?;
                 }
-                let edits = self.planner.edits(&before, &mut after, &[]).await?;
+                let edits = requests::edits(version.cid, &before, &after, &[]);
                 Ok(after.pin().map_or(Change::none(()), |pin| Change::pinning(pin, edits, ())))
             };
             self.pin_log.change(version.cid, decide).await?;

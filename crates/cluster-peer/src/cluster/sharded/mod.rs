@@ -56,7 +56,7 @@ impl MainCluster {
         if order.hold.is_none() {
             self.check_copies(&pin).await?;
         }
-        Ok(Change::root(pin.clone(), self.checked_root(pin, existing.as_ref()).await?))
+        Ok(Change::shared(pin.clone(), self.checked_root(pin, existing.as_ref()).await?))
     }
 
     /// Fails unless enough peers can take the shards of a root.

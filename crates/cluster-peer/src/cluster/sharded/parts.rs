@@ -2,7 +2,7 @@
 
 use crate::cluster::MainCluster;
 use crate::cluster::pin::invalid;
-use crate::cluster::requests::copies;
+use crate::cluster::requests::{copies, setting};
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
@@ -142,7 +142,7 @@ impl MainCluster {
             true => peers,
             false => self.allocate_with(request, &before, &after).await?,
         };
-        Ok(self.decide_set(owner, &before, after).await?.map(|(pin, _)| pin))
+        Ok(setting(owner, &before, after)?.map(|(pin, _)| pin))
     }
 }
 

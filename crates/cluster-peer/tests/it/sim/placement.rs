@@ -6,7 +6,7 @@ use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports
 use cluster_component::ports::{Clock, PubSub, Topic};
 use cluster_types::health::Presence;
 use cluster_types::rebalance::RebalanceOrder;
-use cluster_types::{ClusterHealth, Condition, PeerId, Pin, PinOptions};
+use cluster_types::{ClusterHealth, Condition, Pin, PinOptions};
 use std::time::Duration;
 
 fn repinning(copies: i32) -> Setup {
@@ -345,36 +345,4 @@ fn a_nearly_full_peer_is_reported() {
     cluster.peers[1].daemon.world().repo.repo_size = 9_300;
 
     assert!(cluster.reports(0, "is 93% full"));
-}
-
-/// A peer that was never heard of can be one of the reference, which would unpin at once when it returns.
-#[test]
-fn a_pin_stays_at_an_unknown_holder_until_another_peer_has_the_content() {
-    let cluster = Cluster::of(3, &repinning(1));
-    let unknown = [8, 9].map(super::peer::name_of);
-    let pin = |copies: i32, allocations: &[PeerId]| {
-        let options =
-            PinOptions { replication_factor_min: copies, replication_factor_max: copies, ..PinOptions::default() };
-        let pin = Pin { allocations: allocations.to_vec(), ..Pin::new(cid(1), options) };
-        let answer = cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
-        assert_eq!(answer.allocations, cluster.stored(0, 1).expect("pinned").allocations);
-    };
-    let holders = || {
-        let allocations = cluster.stored(1, 1).expect("pinned").allocations;
-        (unknown.iter().filter(|peer| allocations.contains(peer)).count(), cluster.allocated(1).len())
-    };
-    cluster.peers.iter().for_each(|peer| drop(peer.daemon.world().unpinnable.insert(cid(1), "no".into())));
-    pin(2, &unknown);
-
-    cluster.run(900);
-    assert_eq!(holders(), (2, 2), "after the repair");
-    pin(1, &[]);
-    cluster.run(20);
-    assert_eq!(holders(), (2, 1), "with fewer copies");
-
-    cluster.peers.iter().for_each(|peer| peer.daemon.world().unpinnable.clear());
-    cluster.run(900);
-    pin(1, &[]);
-    cluster.run(20);
-    assert_eq!(holders(), (0, 1), "with a copy");
 }
