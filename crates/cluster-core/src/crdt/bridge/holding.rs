@@ -3,7 +3,7 @@
 //! it. Such a pin is *held*. Its element still carries the true row, so other bridges are not misled.
 
 use super::delta::{Node, key_of_cid};
-use super::shown::Shown;
+use super::shown::Living;
 use super::{Mode, Step, blocks};
 use crate::crdt::draft::page;
 use bytes::Bytes;
@@ -45,19 +45,19 @@ impl Step<'_, '_> {
         self.show(self.released.clone(), true)
     }
 
-    /// The stored form of a pin with its former holders. `None` if it has none that could run the reference.
+    /// The stored form of a pin with its former holders. `None` if it has none. Any of them can be running the reference
+    /// by now.
     pub(super) fn with_former_holders(
         &mut self,
         cid: Cid,
         stored: &[u8],
-        shown: &Shown,
+        current: &[&Living],
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let Some(top) = shown.elements.iter().map(|living| living.height).max() else { return Ok(None) };
         let has_holders = |pin: &Pin| pin.kind != PinType::Meta;
         let pin = Pin::from_proto(stored, Some(cid)).ok().filter(|pin| has_holders(pin) && !pin.is_everywhere());
         let Some(mut pin) = pin else { return Ok(None) };
         let mut former = BTreeSet::new();
-        for living in shown.elements.iter().filter(|living| living.height == top) {
+        for living in current {
             let Some(before) = self.pin_in(living.node, cid)?.filter(has_holders) else { continue };
             if before.is_everywhere() {
                 pin.options.replication_factor_min = -1;
@@ -67,7 +67,7 @@ impl Step<'_, '_> {
             }
             former.extend(before.allocations);
         }
-        former.retain(|peer| !pin.allocations.contains(peer) && self.bridge.roster.may_read_dag(peer));
+        former.retain(|peer| !pin.allocations.contains(peer));
         if former.is_empty() {
             return Ok(None);
         }

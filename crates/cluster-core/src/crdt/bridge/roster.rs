@@ -134,11 +134,6 @@ impl Roster {
         waits
     }
 
-    /// Whether a peer can be one that follows the DAG. That includes those that this peer has never heard of.
-    pub(super) fn may_read_dag(&self, peer: &PeerId) -> bool {
-        *peer != self.settings.me && !self.current.contains_key(peer) && !self.peers.removed.contains(peer)
-    }
-
     /// How many peers with lower IDs can write the DAG.
     pub(super) fn rank(&self) -> u32 {
         let writers =

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cluster_types::Cid;
 use cluster_types::store::{StoreError, Table};
 use prost::Message;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -63,6 +64,26 @@ impl Shown {
         let dots: BTreeSet<&Dot> = current.flat_map(|living| &living.dots).collect();
         self.elements.iter().all(|living| Some(living.height) < top || living.value_hash == hash)
             && row.dots().all(|dot| dots.contains(&dot))
+    }
+
+    /// The highest elements, and those with an addition of the row that all higher ones lack. A peer of the reference can
+    /// have followed any of them until now.
+    /// Its own elements do not say what it has seen, and count as replacing all below them.
+    pub(super) fn current(&self, row: &Row) -> Vec<&Living> {
+        let mut all = Vec::from_iter(&self.elements);
+        all.sort_by_key(|living| Reverse(living.height));
+        let mut current = Vec::<&Living>::new();
+        let mut known = BTreeSet::<&Dot>::new();
+        for level in all.chunk_by(|a, b| a.height == b.height) {
+            let is_top = current.is_empty();
+            let is_missed = |dot: &Dot| row.contains(*dot) && !known.contains(dot);
+            current.extend(level.iter().filter(|living| is_top || living.dots.iter().any(is_missed)));
+            if current.iter().any(|living| living.generation.is_none()) {
+                break;
+            }
+            known.extend(level.iter().flat_map(|living| &living.dots));
+        }
+        current
     }
 
     /// The elements that show a row: one, unless the row is too large for a block.

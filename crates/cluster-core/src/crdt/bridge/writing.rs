@@ -36,12 +36,15 @@ impl Step<'_, '_> {
         let floor = self.bridge.state.floor;
         let pin = row.stored_pin(cid);
         let is_shown = shown.shows(&row, pin.as_deref(), floor);
-        let held = match pin.as_deref().filter(|_| !is_shown && !self.released.contains(key)) {
-            Some(pin) => self.with_former_holders(cid, pin, &shown)?,
+        let current = shown.current(&row);
+        // Mostly, the only current element is the pin itself.
+        let can_be_held = current.len() > usize::from(is_shown) && !self.released.contains(key);
+        let held = match pin.as_deref().filter(|_| can_be_held) {
+            Some(pin) => self.with_former_holders(cid, pin, &current)?,
             None => None,
         };
         self.set_held(key, held.is_some())?;
-        let is_shown = is_shown || held.is_some() && shown.shows(&row, held.as_deref(), floor);
+        let is_shown = held.as_deref().map_or(is_shown, |held| shown.shows(&row, Some(held), floor));
         Ok((!is_shown).then_some(Stale { cid, row, pin: held.or(pin), shown }))
     }
 

@@ -87,7 +87,6 @@ fn the_reference_sees_a_pin_at_its_former_holders_until_it_is_released() {
         peer.edit([Edit::Request(Owner::SHARED, placed(1, &[1]))]);
         assert_eq!(holders(&mut plain, &mut peer), held);
         let mut other = Peer::new(2);
-        other.step(Event::Report(id(1), Report::of(&peer.settings, &[])));
         plain.meet(&mut other);
         assert_eq!([peer.restarted().held(), other.held()], [[placed(1, &[1])], [placed(1, &[1])]]);
 
@@ -120,6 +119,25 @@ fn a_pin_that_loses_a_holder_only_in_a_conflict_is_held_and_keeps_the_dag() {
         one.rest();
     }
     assert_eq!(one.held(), [placed(1, &[1])]);
+}
+
+#[test]
+fn a_holder_that_only_a_lower_branch_of_the_dag_knows_is_a_former_holder() {
+    let [mut near, mut far] = [1, 2].map(Peer::bridging);
+    let mut plain = Plain::default();
+    near.edit([Edit::Request(Owner::SHARED, placed(1, &[98]))]);
+    plain.meet(&mut near);
+    plain.meet(&mut far);
+
+    near.edit([Edit::Place(numbered_cid(0), vec![id(99)])]);
+    near.step(Event::Release(near.held()));
+    assert_eq!(holders(&mut plain, &mut near), Some(vec![id(99)]));
+    (1..9).for_each(|number| far.edit([put(number, "")]));
+    far.edit([Edit::Request(Owner::SHARED, placed(1, &[98]))]);
+
+    assert_eq!(holders(&mut plain, &mut far), Some(vec![id(99), id(98)]));
+    far.step(Event::Release(far.held()));
+    assert_eq!(holders(&mut plain, &mut far), Some(vec![id(98)]));
 }
 
 #[test]
