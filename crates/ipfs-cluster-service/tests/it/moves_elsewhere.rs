@@ -85,3 +85,29 @@ fn proc_a_peer_of_the_reference_is_removed_after_others_have_its_content() {
         assert!(held, "{item} is pinned at a peer that is left: {pin}");
     }
 }
+
+#[test]
+fn proc_a_peer_of_the_reference_keeps_its_copy_until_the_new_holder_has_one() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, places) = mixed_places(theirs());
+    let reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peers = places.each_ref().map(|place| Peer::start(place.path()));
+    peers.iter().for_each(|peer| can_choose(peer, 3));
+    let item = cid(1).to_string();
+    places.iter().for_each(|place| place.kubo.world().refuse_pins = Some("not found".into()));
+    assert_eq!(reference.ctl(&["pin", "add", "--wait", "--wait-limit", "1", &item]).code, 0);
+    until(&peers[0], &["pin", "ls"], |pins| pins.contains(&item));
+
+    let moved = peers[0].ctl(&["pin", "add", "-n", "moved", "-r", "1", "--allocations", &places[0].id, &item]);
+    assert!(moved.stdout.contains(&item), "{moved:?}");
+    until(&reference, &["pin", "ls"], |pins| pins.contains("moved"));
+    until(&reference, &["status", "--local", &item], |status| status.contains(": PINNED"));
+
+    places[0].kubo.world().refuse_pins = None;
+    peers[0].ctl(&["recover", "--local", &item]);
+    until(&reference, &["pin", "ls"], |pins| pins.contains(&places[0].id));
+    until(&reference, &["status", "--local", &item], |_| !first.kubo.world().recursive.contains(&item));
+    assert!(places[0].kubo.world().recursive.contains(&item));
+}

@@ -35,6 +35,14 @@ impl Cluster {
         (0..self.peers.len()).filter(|number| allocations.contains(&self.id(*number))).collect()
     }
 
+    /// An empty report is that of an earlier version.
+    fn open_bridge(&self) {
+        let earlier = self.net.join(super::peer::name_of(9));
+        let topic = Topic("ipfs-cluster.history".into());
+        self.ask(0, |_| async move { earlier.publish(&topic, Default::default()).await }).expect("published");
+        self.run(5);
+    }
+
     pub(super) fn expiring_in(&self, secs: u64) -> PinOptions {
         let expire_at = self.peers[0].clock.now().wall.saturating_add(Duration::from_secs(secs));
         PinOptions { expire_at, ..PinOptions::default() }
@@ -74,10 +82,7 @@ fn peers_without_a_majority_repair_what_they_hold_and_undo_no_change() {
 fn peers_without_a_majority_move_nothing_while_a_peer_of_an_earlier_version_is_known() {
     let mut cluster = Cluster::of(4, &repinning(2));
     cluster.pin_with(1, &[0, 3], PinOptions::default());
-    // An empty report is that of an earlier version.
-    let (earlier, topic) = (cluster.net.join(super::peer::name_of(9)), Topic("ipfs-cluster.history".into()));
-    cluster.ask(0, |_| async move { earlier.publish(&topic, Default::default()).await }).expect("published");
-    cluster.run(5);
+    cluster.open_bridge();
 
     (2..4).for_each(|number| cluster.crash(number));
     cluster.run(900);
@@ -345,4 +350,26 @@ fn a_nearly_full_peer_is_reported() {
     cluster.peers[1].daemon.world().repo.repo_size = 9_300;
 
     assert!(cluster.reports(0, "is 93% full"));
+}
+
+#[test]
+fn the_bridge_holds_a_pin_with_fewer_copies_until_its_holder_has_confirmed_one() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    cluster.open_bridge();
+    let held = || Vec::from_iter(cluster.peers.iter().flat_map(|peer| peer.consensus().held(None).expect("read")));
+    cluster.peers[1].daemon.world().unpinnable.insert(cid(1), "no".into());
+    cluster.pin_with(1, &[], PinOptions::default());
+    cluster.run(20);
+
+    cluster.pin_with(
+        1,
+        &[1],
+        PinOptions { replication_factor_min: 1, replication_factor_max: 1, ..Default::default() },
+    );
+    cluster.run(60);
+    assert_eq!((cluster.allocated(1), held()), (vec![1], vec![cid(1); 3]));
+
+    cluster.peers[1].daemon.world().unpinnable.clear();
+    cluster.run(900);
+    assert_eq!(held(), []);
 }
