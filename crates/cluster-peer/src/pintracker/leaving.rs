@@ -7,6 +7,7 @@
 use super::shell::TrackerShell;
 use crate::backoff::backoff_after;
 use crate::census::{AskPeer, Asked, Tally, holders_of};
+use crate::sharding::shards_in;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, TrackerError};
@@ -14,7 +15,8 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
-use cluster_core::pinset::leaving::{Release, is_worth_checking, release};
+use cluster_core::pinset::leaving::{Release, is_worth_checking, may_leave, release};
+use cluster_core::pinset::sharded::Whole;
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::copies::{CopyState, PeerCopy};
@@ -138,6 +140,26 @@ impl TrackerShell {
     /// Asks at once whether enough other peers hold a pin that belongs to them.
     pub(super) async fn is_held_by_others(&self, pin: &Pin) -> bool {
         release(pin, self.ask_all(std::slice::from_ref(pin)).await.of(&pin.cid)).is_ok()
+    }
+
+    /// Whether content that is now pinned in shards can be unpinned as a whole. A root can win a conflict after its
+    /// shards were collected.
+    pub(super) async fn may_leave_to_shards(&self, whole: Whole) -> Result<bool, ClusterError> {
+        let connector = &*self.parts.connector;
+        if !connector.has_block(&whole.root).await? {
+            return Ok(true);
+        }
+        let Ok(shards) = shards_in(connector, &*self.parts.clock, &whole.list).await else { return Ok(false) };
+        for shards in shards.chunks(ITEMS_AT_ONCE) {
+            let pins = blocking(|| shards.iter().map(|shard| self.state.get(shard)).collect::<Result<Option<_>, _>>())?;
+            let Some(mut pins): Option<Vec<Pin>> = pins else { return Ok(false) };
+            pins.iter_mut().filter(|pin| pin.is_everywhere()).for_each(|pin| pin.allocations = vec![self.parts.me]);
+            let tally = self.ask_all(&pins).await;
+            if pins.iter().any(|pin| may_leave(pin, tally.of(&pin.cid)).is_err()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Why a pin stays here, as far as it is known.
@@ -273,7 +295,7 @@ impl TrackerShell {
             store.scan_prefix(Table::Attention, &[class as u8], &mut |key, _| {
                 let Some((_, _, cid)) = read_attention_key(key) else { return ControlFlow::Continue(()) };
                 match read(store, &cid) {
-                    Ok(Some(row)) if row.status == TrackerStatus::REMOTE => {
+                    Ok(Some(row)) if matches!(row.status, TrackerStatus::REMOTE | TrackerStatus::SHARDED) => {
                         surplus.pins += 1;
                         let has = fetched.get(&cid).copied().unwrap_or_default();
                         surplus.bytes += row.size.map_or(0, |size| size.bytes.saturating_sub(has));

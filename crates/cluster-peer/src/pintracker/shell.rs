@@ -25,9 +25,11 @@ use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking, panic_message};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
 use cluster_core::pinset::leaving::Release;
+use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::share::Reach;
 use cluster_core::tracker::machine::{Aim, Config, Effect, Event, Failure, Kind, OpId, Tracker, read};
 use cluster_core::tracker::row::{Class, attention_key};
+use cluster_types::integrity::KEPT;
 use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{
@@ -401,6 +403,12 @@ impl TrackerShell {
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {
             return Err(WorkError::Postponed(PINNED_MEANWHILE.into()));
+        }
+        // In a box, because it is rare and large.
+        if let Some(whole) = pin.as_ref().and_then(Whole::of)
+            && !Box::pin(self.may_leave_to_shards(whole)).await.map_err(failure)?
+        {
+            return Err(WorkError::Postponed(format!("{KEPT}: waiting for all of its shards to have their copies")));
         }
         if let Some(pin) = pin.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()) {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is

@@ -90,20 +90,7 @@ impl Sharding {
 
     /// Returns the shards that a cluster DAG lists.
     pub(crate) async fn shards_in(&self, list: &Cid) -> Result<Vec<Cid>, ClusterError> {
-        let cause = match in_time(&*self.clock, LISTED_WITHIN, self.connector.block_get(list)).await {
-            Some(Ok(data)) => match dag::shard::links(&dag::Block { cid: **list, data }) {
-                Ok(shards) if shards.len() <= dag::shard::LINKS_MAX => {
-                    return Ok(shards.into_iter().map(Cid).collect());
-                }
-                Ok(_) => format!("it has more than {} entries", dag::shard::LINKS_MAX),
-                Err(error) => error.to_string(),
-            },
-            Some(Err(error)) => error.to_string(),
-            None => "no peer has sent it".to_owned(),
-        };
-        Err(ClusterError::Invalid(format!(
-            "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, or add the content again)"
-        )))
+        shards_in(&*self.connector, &*self.clock, list).await
     }
 
     /// The root's pin, if it is pinned with this list.
@@ -182,4 +169,26 @@ Problem::new(ProblemKind::LeftoverShards, text).of_pins(left.len() as u64)
         });
         damage.into_iter().chain(leftovers).collect()
     }
+}
+
+/// Returns the shards that a cluster DAG lists.
+pub(crate) async fn shards_in(
+    connector: &dyn IpfsConnector,
+    clock: &dyn Clock,
+    list: &Cid,
+) -> Result<Vec<Cid>, ClusterError> {
+    let cause = match in_time(clock, LISTED_WITHIN, connector.block_get(list)).await {
+        Some(Ok(data)) => match dag::shard::links(&dag::Block { cid: **list, data }) {
+            Ok(shards) if shards.len() <= dag::shard::LINKS_MAX => {
+                return Ok(shards.into_iter().map(Cid).collect());
+            }
+            Ok(_) => format!("it has more than {} entries", dag::shard::LINKS_MAX),
+            Err(error) => error.to_string(),
+        },
+        Some(Err(error)) => error.to_string(),
+        None => "no peer has sent it".to_owned(),
+    };
+    Err(ClusterError::Invalid(format!(
+        "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, or add the content again)"
+    )))
 }

@@ -58,10 +58,7 @@ impl MainCluster {
             return Ok(());
         }
         let Some(root) = self.sharding.root_of(whole)? else {
-            // After a conflict, the root can be pinned as a whole. Its peers get the blocks from these shards.
-            if let Some(pin) = self.stored_pin(whole.root).await?.filter(|pin| pin.max_depth == -1)
-                && self.copies_of(&pin).await? != Copies::Complete
-            {
+            if !self.has_own_copies(whole.root).await? {
                 return Ok(());
             }
             tracing::info!(root = %whole.root, parts = unsettled.len(), "releasing the shards of content that is unpinned");
@@ -82,6 +79,26 @@ impl MainCluster {
             }
         }
         self.request_parts(whole, parts, None).await.map(drop)
+    }
+
+    /// Whether a CID does without the shards of an earlier root. After a conflict, it can be pinned as a whole or in other
+    /// shards, and those can lack their blocks.
+    async fn has_own_copies(&self, root: Cid) -> Result<bool, ClusterError> {
+        let Some(pin) = self.stored_pin(root).await? else { return Ok(true) };
+        let pins = match Whole::of(&pin) {
+            Some(whole) => match self.shard_pins(&whole.list).await {
+                Ok((shards, missing)) if missing.is_empty() => shards,
+                // The audit reports that.
+                _ => return Ok(false),
+            },
+            None => Vec::from_iter((pin.max_depth == -1).then_some(pin)),
+        };
+        for pin in &pins {
+            if self.copies_of(pin).await? != Copies::Complete {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn release_abandoned(&self, abandoned: &[(Cid, Owner)]) -> Result<(), ClusterError> {

@@ -184,6 +184,35 @@ fn shards_stay_until_the_pin_that_has_replaced_their_root_has_its_copies() {
 }
 
 #[test]
+fn a_root_that_wins_a_conflict_replaces_no_copy_before_its_shards_have_theirs() {
+    for shard_size in [0, SHARD_SIZES[1]] {
+        let world = Sharded::with(&[1]);
+        let outdated = world.pins()[&root(1)].clone();
+        let lost = world.parts(1)[0];
+        let daemons = || world.cluster.peers.iter().map(|peer| peer.daemon.world());
+        let all_hold = |cids: &[Cid]| {
+            cids.iter().all(|cid| world.cluster.peers.iter().any(|peer| peer.daemon.holds(cid).is_some()))
+        };
+        assert!(world.unpin(root(1)));
+        let adder = world.cluster.peers[0].adder();
+        let uploads = world.uploads.clone();
+        let options = PinOptions { shard_size, ..options() };
+        world.cluster.ask(0, |_| async move { uploads.add(adder, 1, options, true).await }).expect("added");
+        world.cluster.run(20);
+        let living = if shard_size == 0 { vec![root(1)] } else { world.parts(1) };
+        daemons().for_each(|mut daemon| drop(daemon.unpinnable.insert(lost, "not found".into())));
+
+        world.edit(vec![Edit::Request(Owner::SHARED, outdated)]);
+        world.cluster.run(300);
+        assert!(all_hold(&living), "{shard_size}");
+
+        daemons().for_each(|mut daemon| daemon.unpinnable.clear());
+        world.cluster.run(1_800);
+        assert!(world.is_in_order() && !all_hold(&living), "{shard_size}");
+    }
+}
+
+#[test]
 fn a_minority_releases_no_parts() {
     let world = Sharded::with(&[1]);
     let count = world.pins().len();
