@@ -220,7 +220,8 @@ impl MainCluster {
                 let mut after = before.clone();
                 after.by_owner.retain(|owner, _| !chosen.contains(owner));
                 let whole = Whole::of(&before.pin().ok_or(ClusterError::NotPinned)?);
-                let ended = whole.filter(|_| after.pin().as_ref().and_then(Whole::of) != whole);
+                // Requests for it as a whole get their blocks from the shards, which the sweep releases after that.
+                let ended = whole.filter(|_| after.by_owner.is_empty());
                 Ok(self.decide_rest(&before, after).await?.map(|()| (before, chosen, ended)))
             }
         };

@@ -119,7 +119,9 @@ impl Sharding {
         let voters = self.roster.voters().await?;
         for owner in requests.by_owner.keys() {
             let is_held = sharded::holder(owner).is_some_and(|peer| self.can_hold(peer, owner, &voters));
-            if is_held || Whole::of_owner(owner).map(|whole| self.root_of(whole)).transpose()?.flatten().is_some() {
+            // A root in another form can lack its copies, and the sweep knows when it has them.
+            let has_root = Whole::of_owner(owner).map(|whole| self.state.contains(&whole.root)).transpose()?;
+            if is_held || has_root == Some(true) {
                 return Ok(false);
             }
         }

@@ -106,12 +106,15 @@ impl MainCluster {
         let owner = whole.owner();
         let mut after = before.clone();
         let was_held = hold.and_then(|hold| after.by_owner.remove(hold)).is_some();
-        let Some(root) = self.current_root(whole).await? else {
+        let Some(root) = self.stored_pin(whole.root).await? else {
             after.by_owner.remove(&owner);
             return Ok(self.decide_rest(&before, after).await?.map(|()| None));
         };
         let existing = before.pin();
-        let mut pin = self.checked_part(existing.as_ref(), sharded::with_options(part, &root.options))?;
+        // If another form of the root has won meanwhile, the sweep releases the part when that has its copies.
+        let is_current = Whole::of(&root) == Some(whole);
+        let pin = if is_current { sharded::with_options(part, &root.options) } else { part.clone() };
+        let mut pin = self.checked_part(existing.as_ref(), pin)?;
         if let Some(existing) = existing.filter(|existing| existing.kind == PinType::Shard) {
             pin.options.shard_size = pin.options.shard_size.max(existing.options.shard_size);
         }

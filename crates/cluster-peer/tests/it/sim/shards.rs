@@ -69,7 +69,10 @@ impl Sharded {
     }
 
     fn is_in_order(&self) -> bool {
-        self.uploads.check_roots(&self.pins()).and(self.uploads.check_parts(&self.pins())).is_ok()
+        self.uploads
+            .check_roots(&self.pins())
+            .and_then(|()| self.uploads.check_parts(&self.pins(), |_| usize::MAX))
+            .is_ok()
     }
 }
 
@@ -204,6 +207,7 @@ fn a_root_that_wins_a_conflict_replaces_no_copy_before_its_shards_have_theirs() 
 
         world.edit(vec![Edit::Request(Owner::SHARED, outdated)]);
         world.cluster.run(300);
+        assert!(shard_size == 0 || !living.iter().any(|part| world.unpin(*part)), "they are no leftovers");
         assert!(all_hold(&living), "{shard_size}");
 
         daemons().for_each(|mut daemon| daemon.unpinnable.clear());

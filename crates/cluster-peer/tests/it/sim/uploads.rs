@@ -94,10 +94,24 @@ impl Uploads {
         Ok(())
     }
 
-    /// Checks that every part has a root, and every shard the most copies that one of its roots asks.
-    pub(super) fn check_parts(&self, pins: &BTreeMap<Cid, Pin>) -> Result<(), String> {
+    /// Checks that every part has a root, and every shard the most copies that one of its roots asks. The parts of a form
+    /// that has lost a conflict stay while a shard of the winner lacks `holders`.
+    pub(super) fn check_parts(&self, pins: &BTreeMap<Cid, Pin>, holders: impl Fn(&Cid) -> usize) -> Result<(), String> {
+        let lacks_holders = |shard: &Pin| holders(&shard.cid) < shard.options.replication_factor_min.max(1) as usize;
+        let mut staying = Vec::new();
+        for list in pins.values().filter(|pin| pin.kind == PinType::ClusterDag) {
+            let winner = list.reference.and_then(|root| pins.get(&root)).filter(|root| root.kind == PinType::Meta);
+            let Some(winner) = winner.filter(|winner| winner.reference != Some(list.cid)) else { continue };
+            let parts = self.parts(winner);
+            if parts.iter().map(|part| &pins[part]).any(|part| part.kind == PinType::Shard && lacks_holders(part)) {
+                staying.extend(self.parts(&Pin { reference: Some(list.cid), ..winner.clone() }));
+            }
+        }
         let copies = |pin: &Pin| copies_of(pin.options.replication_factor_min, pin.options.replication_factor_max);
         for part in pins.values().filter(|pin| matches!(pin.kind, PinType::Shard | PinType::ClusterDag)) {
+            if staying.contains(&part.cid) {
+                continue;
+            }
             let roots = pins.values().filter(|pin| pin.kind == PinType::Meta && self.parts(pin).contains(&part.cid));
             let wanted = roots.map(copies).reduce(Copies::and).ok_or(format!("the part {} has no root", part.cid))?;
             if part.kind == PinType::Shard && copies(part) != wanted {

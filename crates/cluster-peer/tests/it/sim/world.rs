@@ -250,7 +250,8 @@ impl World {
         }
         let pins = &view.peers.values().next().expect("at most one is lost").pins;
         self.clients.uploads.check_roots(pins)?;
-        if self.lost.is_none() { self.clients.uploads.check_parts(pins) } else { Ok(()) }
+        let holders = |cid: &Cid| view.peers.values().filter(|peer| peer.held.contains_key(cid)).count();
+        if self.lost.is_none() { self.clients.uploads.check_parts(pins, holders) } else { Ok(()) }
     }
 
     /// Runs until the cluster is healthy, and this holds too.
