@@ -71,6 +71,10 @@ impl MainCluster {
             );
             return Ok(());
         }
+        if let Err(error) = self.check_roots_have_copies().await {
+            tracing::warn!(%error, "the content from before `state cleanup` or `state import` stays");
+            return Ok(());
+        }
         // An import brings no records.
         if !self.config.follower_mode {
             let now = self.parts.clock.now().wall;

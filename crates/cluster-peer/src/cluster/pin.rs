@@ -212,6 +212,7 @@ impl MainCluster {
             if !Box::pin(self.sharding.is_unused(&requests)).await? {
                 return Err(invalid(refusal));
             }
+            Box::pin(self.check_roots_have_copies()).await?;
         }
         Ok(Change::removing(vec![Edit::Unpin(pin.cid)], pin))
     }

@@ -5,7 +5,7 @@ use super::Sharding;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_types::{Cid, Owner, PeerId, Pin, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Requests};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +13,13 @@ use std::sync::Arc;
 /// How many lists the daemon is asked for at a time.
 const LISTS_AT_ONCE: usize = 16;
 
-/// The result of an audit. It has at most one CID for each part, and in a cluster that is in order only `claimed`.
+/// The result of an audit. It has at most one CID for each part, and in a cluster that is in order only `claimed` and `needed`.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// The parts that a root needs, and for which it has no request of its own.
     pub(crate) claimed: BTreeSet<Cid>,
+    /// The pins that have the content of roots: their parts, and a root that has a list although it is pinned as a whole.
+    pub(crate) needed: BTreeSet<Cid>,
     /// The owners whose requests a root can need whose list cannot be read, each with that error.
     pub(crate) doubts: BTreeMap<Owner, String>,
     /// The parts that a root needs, and that are not pinned.
@@ -91,6 +93,7 @@ impl Sharding {
             }
         }
         for wanted in sharded::parts(whole, &shards.unwrap_or_default(), &root.options) {
+            findings.needed.insert(wanted.cid);
             let requests = self.state.requests(&wanted.cid)?.by_owner;
             let is_settled = match requests.get(&owner) {
                 Some(own) => sharded::has_same_terms(own, &wanted),
@@ -116,6 +119,10 @@ impl Sharding {
         voters: &BTreeSet<PeerId>,
         findings: &mut Findings,
     ) -> Result<(), ClusterError> {
+        if let Some(Pin { kind: PinType::ClusterDag, reference: Some(root), .. }) = requests.pin() {
+            let whole = blocking(|| self.state.get(&root))?.filter(|pin| pin.kind == PinType::Data);
+            findings.needed.extend(whole.map(|pin| pin.cid));
+        }
         let mut is_leftover = !requests.by_owner.is_empty();
         for (owner, request) in &requests.by_owner {
             if let Some(whole) = Whole::of_owner(owner) {

@@ -140,6 +140,17 @@ impl MainCluster {
         }
     }
 
+    /// Fails while sharded content lacks a copy. Shards that no root is known to use can then have its blocks: the same
+    /// content can have been cut in another way.
+    pub(super) async fn check_roots_have_copies(&self) -> Result<(), ClusterError> {
+        let needed = Vec::from_iter(self.sharding.audit().await?.needed.iter().copied());
+        let Some(lacking) = self.without_copy(needed).await?.into_iter().next() else { return Ok(()) };
+        Err(ClusterError::Invalid(format!(
+            "unused shards can have the only blocks of sharded content, because no peer has a copy of {lacking}: start \
+             its holders, add that content again, or unpin it"
+        )))
+    }
+
     /// The pins of the shards of a root. Content that is not sharded has none.
     pub(super) async fn shards_of(&self, root: Cid) -> Result<Vec<Pin>, ClusterError> {
         match self.stored_pin(root).await?.ok_or(ClusterError::NotPinned)? {

@@ -254,6 +254,23 @@ fn leftovers_are_reported_and_only_they_can_be_removed() {
 }
 
 #[test]
+fn leftovers_stay_while_sharded_content_lacks_a_copy() {
+    let mut world = Sharded::with(&[1, 2]).written_by_earlier_version();
+    let leftover = world.parts(1)[1];
+    let needed = world.pins()[&world.parts(2)[1]].clone();
+    world.edit(vec![Edit::Unpin(root(1))]);
+    world.edit(vec![Edit::Place(needed.cid, vec![world.cluster.id(2)])]);
+    world.cluster.peers[..2].iter().for_each(|peer| peer.daemon.world().pins.retain(|cid, _| *cid != needed.cid));
+    world.cluster.crash(2);
+    world.cluster.run(60);
+    assert!(!world.unpin(leftover));
+
+    world.cluster.change(2, Peer::start);
+    world.cluster.run(60);
+    assert!(world.unpin(leftover));
+}
+
+#[test]
 fn the_requests_of_users_for_a_root_expire_one_by_one_and_its_shards_with_the_last() {
     let world = Sharded::with(&[1]);
     let now = world.cluster.peers[0].clock.now().wall;
