@@ -13,8 +13,10 @@ use cluster_core::pinset::follow::{self, Copies};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
+use cluster_types::copies::CopyState;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests};
+use cluster_types::{Edit, Owner, PeerId, Pin, PinOptions, Purpose, Requests};
+use futures::future::join_all;
 
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
@@ -177,8 +179,15 @@ impl MainCluster {
     pub(super) async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
         let is_for_all = pin.is_everywhere() || pin.allocations.is_empty();
         let peers = if is_for_all { self.asked().await? } else { pin.allocations.iter().copied().collect() };
-        let tally = self.census.take(Question::Details, all_of(&peers, &[pin.cid])).await;
-        Ok(Copies::of(pin, tally.of(&pin.cid)))
+        let cids = [pin.cid];
+        // A peer that is behind would answer for an earlier pin, which can be a direct one. So this comes first.
+        let is_behind = async |peer: &PeerId| self.planner.agreed_by(*peer, &cids).await.is_empty().then_some(*peer);
+        let behind = join_all(peers.iter().map(is_behind)).await;
+        let mut copies = self.census.take(Question::Details, all_of(&peers, &cids)).await.of(&pin.cid).to_vec();
+        for copy in copies.iter_mut().filter(|copy| copy.state.is_answer() && behind.contains(&Some(copy.peer))) {
+            copy.state = CopyState::Silent;
+        }
+        Ok(Copies::of(pin, &copies))
     }
 
     /// The latest is removed last, so that the name still has its options after an interruption.

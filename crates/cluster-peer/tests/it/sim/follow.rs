@@ -6,9 +6,10 @@ use super::raft::founded_by;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock as _;
+use cluster_testkit::disk::DiskFault;
 use cluster_types::follow::Followed;
 use cluster_types::pin_change::PinChange;
-use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
+use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinMode, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -549,4 +550,21 @@ fn the_outdated_answer_of_a_peer_that_takes_over_removes_no_version() {
 
     point(&cluster, &[1, 2], 2);
     assert_eq!(pinned(&cluster), [2]);
+}
+
+#[test]
+fn the_direct_pin_of_a_holder_that_is_behind_is_no_copy_of_a_version() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    let mut options = PinOptions { user_allocations: Some(vec![cluster.id(2)]), ..PinOptions::default() };
+    let direct = Pin::new(cid(2), PinOptions { mode: PinMode::Direct, ..options.clone() });
+    cluster.ask(0, |c| async move { c.pin(direct).await }).expect("pinned");
+    point(&cluster, &[0], 1);
+    Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    cluster.run(5);
+    cluster.change(2, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+
+    point(&cluster, &[0], 2);
+
+    assert_eq!(pinned(&cluster), [1, 2]);
 }
