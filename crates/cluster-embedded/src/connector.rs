@@ -411,6 +411,7 @@ impl IpfsConnector for Embedded {
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         self.check_pinset_is_back().await?;
+        self.delivered.settle(&*self.node.clock).await;
         self.node.blocking(|node| node.end_grace(Grace::Unpinned, Duration::ZERO)).await?;
         self.collect().await
     }

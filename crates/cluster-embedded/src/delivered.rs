@@ -12,8 +12,12 @@ use std::time::Duration;
 /// How long blocks are protected if no pin arrives. It takes seconds, or longer if the cluster is busy.
 const KEPT: Duration = Duration::from_secs(5 * 60);
 
+/// How long they are protected in any case. By then their sender has reported its pin. A pin or unpin that the tracker
+/// brings in that time can be that of an earlier upload of the same content.
+const KEPT_MIN: Duration = Duration::from_secs(3);
+
 /// How often old leases are dropped.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// How many uploads are protected at the same time. A lease takes some 200 bytes, and 8 for each block.
 const UPLOADS_MAX: usize = 65_536;
@@ -24,9 +28,22 @@ pub(crate) struct Delivered(Mutex<Leases>);
 
 #[derive(Debug, Default)]
 struct Leases {
-    /// By the last block of each upload, which is the root, and its number. Each has the time when it ends.
-    open: BTreeMap<(Cid, u64), (Duration, Lease)>,
+    /// By the last block of each upload, which is the root, and its number.
+    open: BTreeMap<(Cid, u64), Upload>,
     uploads: u64,
+}
+
+#[derive(Debug)]
+struct Upload {
+    ended: Duration,
+    is_released: bool,
+    _lease: Lease,
+}
+
+impl Upload {
+    fn kept_until(&self) -> Duration {
+        self.ended + if self.is_released { KEPT_MIN } else { KEPT }
+    }
 }
 
 impl Delivered {
@@ -35,18 +52,30 @@ impl Delivered {
         let Leases { open, uploads } = &mut *self.0.lock();
         *uploads += 1;
         if open.len() < UPLOADS_MAX {
-            open.insert((root, *uploads), (now + KEPT, lease));
+            open.insert((root, *uploads), Upload { ended: now, is_released: false, _lease: lease });
         }
     }
 
-    /// Drops the oldest lease of a root that is pinned now, or unpinned. The tracker can be late, so a later upload of
-    /// the same content can still be waiting for its own pin.
+    /// Ends the oldest lease of a root that is pinned now, or unpinned.
     pub(crate) fn release(&self, root: &Cid) {
-        self.0.lock().open.extract_if((*root, 0)..=(*root, u64::MAX), |_, _| true).next();
+        let open = &mut self.0.lock().open;
+        let mut uploads = open.range_mut((*root, 0)..=(*root, u64::MAX)).map(|(_, upload)| upload);
+        if let Some(oldest) = uploads.find(|upload| !upload.is_released) {
+            oldest.is_released = true;
+        }
+    }
+
+    /// Returns when the leases that have been released protect nothing any more.
+    pub(crate) async fn settle(&self, clock: &dyn Clock) {
+        let last = self.0.lock().open.values().filter(|upload| upload.is_released).map(Upload::kept_until).max();
+        if let Some(rest) = last.and_then(|last| last.checked_sub(clock.now().mono)) {
+            sleep(clock, rest).await;
+        }
+        self.drop_old(clock.now().mono);
     }
 
     fn drop_old(&self, now: Duration) {
-        self.0.lock().open.retain(|_, (until, _)| *until > now);
+        self.0.lock().open.retain(|_, upload| upload.kept_until() > now);
     }
 
     /// Drops leases when their time is over, for as long as it is polled.
@@ -86,8 +115,12 @@ mod tests {
         assert_eq!(removed(), [first]);
         send(2, at(410));
         delivered.release(&second);
+        delivered.drop_old(at(411));
         assert_eq!(removed(), [], "that was the pin of the first upload");
         delivered.release(&second);
+        delivered.drop_old(at(412));
+        assert_eq!(removed(), [], "that can have been the same pin again");
+        delivered.drop_old(at(413));
         assert_eq!(removed(), [second]);
     }
 }
