@@ -209,6 +209,9 @@ pub(super) fn so_far(progress: &DrainProgress) -> String {
     if let Some(seconds) = progress.seconds_left.filter(|seconds| *seconds > 0) {
         text += &format!(", about {} to go", human::span(seconds));
     }
+    if progress.pins_left == 0 {
+        text += "; looking for more, and waiting until no client uploads to this peer";
+    }
     for waiting in &progress.waiting {
         text += &format!("; {} (such as {}): {}", human::count(waiting.pins, "pin"), waiting.example, waiting.reason);
     }
