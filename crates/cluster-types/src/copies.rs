@@ -6,6 +6,7 @@
 use crate::explain::BLOCKED;
 use crate::integrity::{DAMAGED, KEPT, KEPT_DAMAGED};
 use crate::{GlobalPinInfo, PeerId, PinInfoShort, TrackerStatus};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// What one peer has of a pin.
@@ -18,6 +19,8 @@ pub enum CopyState {
     Whole,
     /// All of it by its records, and the check has not ended.
     Checking,
+    /// All of it, but the peer has another version of the pin than the one that asks. So a removal can be on its way.
+    Outdated,
     /// All of it, but only until the peers to which it is allocated now have it.
     Kept,
     /// As [`Kept`](Self::Kept), but some blocks are damaged.
@@ -122,7 +125,7 @@ impl CopyState {
         match self {
             Self::Confirmed => true,
             Self::Whole | Self::Checking => counting != Counting::Confirmed,
-            Self::Kept => counting == Counting::Readable,
+            Self::Outdated | Self::Kept => counting == Counting::Readable,
             _ => false,
         }
     }
@@ -137,6 +140,30 @@ impl CopyState {
     #[must_use]
     pub fn is_kept(self) -> bool {
         matches!(self, Self::Kept | Self::KeptDamaged)
+    }
+}
+
+/// The version of a pin that a peer has. What the peer says about its copy is true only for that version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PinVersion {
+    /// The beginning of the digest of its requests; 0 without a pin.
+    pub digest: u64,
+    /// Whether it covers only the root block.
+    pub is_direct: bool,
+}
+
+impl PinVersion {
+    /// What a state that a peer has reported for this version means for the `wanted` one.
+    #[must_use]
+    pub fn translate(self, state: CopyState, wanted: Self) -> CopyState {
+        if self.is_direct && !wanted.is_direct && state.counts(Counting::Readable) {
+            CopyState::Fetching
+        } else if self != wanted && state.counts(Counting::Staying) {
+            CopyState::Outdated
+        } else {
+            state
+        }
     }
 }
 
@@ -188,7 +215,7 @@ pub fn needed(minimum: i32) -> usize {
 /// The size of the content in bytes; 0 if no peer that has all of it knows that.
 #[must_use]
 pub fn bytes(copies: &[PeerCopy]) -> u64 {
-    let whole = copies.iter().filter(|copy| copy.state.counts(Counting::Staying));
+    let whole = copies.iter().filter(|copy| copy.state.counts(Counting::Readable));
     whole.filter_map(|copy| copy.said.progress).map(|size| size.bytes).max().unwrap_or(0)
 }
 
@@ -210,6 +237,19 @@ mod tests {
         ] {
             assert_eq!(CopyState::of(status, text), state, "{text}");
         }
+    }
+
+    #[test]
+    fn a_copy_for_another_version_is_at_most_readable() {
+        use CopyState::{Confirmed, Fetching, Kept, Outdated, Silent};
+        let wanted = PinVersion { digest: 1, is_direct: false };
+        let translated = |digest, is_direct| {
+            [Confirmed, Kept, Silent].map(|state| PinVersion { digest, is_direct }.translate(state, wanted))
+        };
+
+        assert_eq!(translated(1, false), [Confirmed, Kept, Silent]);
+        assert_eq!(translated(2, false), [Outdated, Kept, Silent]);
+        assert_eq!(translated(2, true), [Fetching, Fetching, Silent]);
     }
 
     #[test]

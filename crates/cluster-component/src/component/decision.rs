@@ -4,6 +4,7 @@
 use super::{Consensus, StateRead};
 use crate::errors::{ConsensusError, StateError};
 use crate::tasks::blocking;
+use cluster_types::copies::PinVersion;
 use cluster_types::{Cid, Edit, Owner, Requests};
 use sha2::{Digest, Sha256};
 use std::collections::HashSet;
@@ -42,6 +43,16 @@ impl Basis {
         let digest = requests.to_proto().and_then(|stored| Sha256::digest(stored).first_chunk().copied());
         Self { cid, digest: digest.unwrap_or_default() }
     }
+}
+
+/// The versions of the pins of these CIDs. One that cannot be read counts as missing.
+pub fn versions_of(state: &dyn StateRead, cids: &[Cid]) -> Vec<PinVersion> {
+    let version = |cid: &Cid| {
+        let requests = state.requests(cid).unwrap_or_default();
+        let digest = u128::from_le_bytes(Basis::of(*cid, &requests).digest) as u64;
+        PinVersion { digest, is_direct: requests.pin().is_some_and(|pin| pin.max_depth == 0) }
+    };
+    blocking(|| cids.iter().map(version).collect())
 }
 
 /// What has become of a [`Decision`].

@@ -26,6 +26,7 @@ use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::backup::{BackupHealth, BackupOrder};
+use cluster_types::copies::PinVersion;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
@@ -236,6 +237,11 @@ rpc_table! {
         Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move {
             c.consensus.wait_for_sync().await?;
             request_digests(&*c.consensus, &cids)
+        };
+        // Open for the same reason as `PinTracker.Holds`.
+        /// The versions of these pins at this peer. Its later answers are about these, or about newer ones.
+        Open unary PinVersions (Vec<CidOf>) -> Vec<PinVersion> = |c, cids| async move {
+            value(component::versions_of(&*c.consensus.state(), &cids)).await
         };
         /// The state of the whole cluster.
         Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.reports).health();

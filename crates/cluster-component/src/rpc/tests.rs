@@ -58,6 +58,7 @@ fn method_policies_match_the_reference() {
         "Cluster.PinsetReport",
         "PinTracker.Holds",
         "PinTracker.Confirm",
+        "Cluster.PinVersions",
         "Consensus.PublicMessage",
     ];
     let trusted = [

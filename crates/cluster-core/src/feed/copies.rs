@@ -6,7 +6,7 @@
 use super::Entry;
 use crate::pinset::digest::short_hash;
 use cluster_types::Pin;
-use cluster_types::copies::{self, Counting, PeerCopy};
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::event::EventKind;
 
 /// What was reported about the copies of a pin. The default is that of a new pin.
@@ -49,7 +49,12 @@ impl Watch {
         let is_complete = copies > 0 && reports.iter().all(|copy| holds(copy) || !copy.state.is_answer());
         // A pin of every member is replicated when all have it, and stays so while one has it.
         let minimum = copies::needed(pin.options.replication_factor_min);
-        let is_replicated = copies >= minimum && (is_complete || self.is_replicated || !pin.is_everywhere());
+        // A holder can be ahead of this peer. Its copy is no loss.
+        let ahead = reports.iter().filter(|copy| copy.state == CopyState::Outdated).count();
+        let is_replicated = match self.is_replicated {
+            true => copies + ahead >= minimum,
+            false => copies >= minimum && (is_complete || !pin.is_everywhere()),
+        };
         let entry = |kind, count: u32, peer, detail| {
             let entry = Entry::new(kind, &[&[kind as u8], &version, &count.to_be_bytes()]);
             Entry { cid: Some(pin.cid), peer, name: pin.options.name.clone(), detail, ..entry }

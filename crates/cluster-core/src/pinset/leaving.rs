@@ -41,6 +41,7 @@ impl fmt::Display for StillNeeded {
                 |other: &&PeerCopy| said.ipfs_peer_id.is_some() && other.said.ipfs_peer_id == said.ipfs_peer_id;
             match (copy.state, self.copies[..at].iter().find(is_twin)) {
                 (CopyState::Silent, _) => write!(f, "; {peer} does not answer")?,
+                (CopyState::Outdated, _) => write!(f, "; {peer} has another version of the pin")?,
                 (CopyState::Refuses, _) => {
                     write!(f, "; {peer} refuses to report its pins: configure it to trust this peer")?;
                 }

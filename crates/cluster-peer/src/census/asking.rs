@@ -1,14 +1,14 @@
 //! The calls with which one peer is asked about its copies, also one of the reference or of an earlier version.
 
+use super::versions::{Versions, is_earlier};
 use super::{CALL_TIMEOUT, CALLS_AT_ONCE, Census, Question};
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target, UnaryMethod};
 use cluster_component::tasks::blocking;
 use cluster_types::copies::{CopyState, PeerCopy};
 use cluster_types::integrity::ConfirmRequest;
-use cluster_types::{Cid, Holding, PeerId, PinInfoShort};
+use cluster_types::{Cid, Holding, PeerId, PinInfo, PinInfoShort};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 /// The timeout for an answer that no plan or report waits for.
@@ -39,12 +39,7 @@ impl Census {
         };
         let mut copies = Vec::with_capacity(total);
         for cids in groups {
-            let answer = match question {
-                Question::Details => self.details(peer, cids).await,
-                Question::Status => self.statuses(peer, cids).await,
-                Question::Confirm(occasion) => self.confirmations(peer, cids, occasion).await,
-            };
-            match answer {
+            match self.ask_group(question, peer, cids).await {
                 Ok(answer) => copies.extend(answer),
                 Err(state) => {
                     copies.resize(total, PeerCopy::new(peer, state));
@@ -54,6 +49,25 @@ impl Census {
         }
         self.name_daemons(question, peer, &mut copies).await;
         copies
+    }
+
+    async fn ask_group(&self, question: Question, peer: PeerId, cids: Vec<Cid>) -> Answer {
+        let (rpc, timeout) = match question {
+            // Peers that do not answer lose their pins, so each gets the whole timeout.
+            Question::Details => (self.rpc.patient(), CALL_TIMEOUT),
+            Question::Status | Question::Confirm(_) => (self.rpc.clone(), ANSWER_MAX),
+        };
+        let versions = in_time(&*self.clock, timeout, self.versions(&rpc, peer, &cids)).await;
+        let Some(Ok(versions)) = versions else { return Err(CopyState::Silent) };
+        let mut copies = match question {
+            Question::Details => self.details(&rpc, peer, cids).await,
+            Question::Status => self.statuses(peer, cids).await,
+            Question::Confirm(occasion) => self.confirmations(peer, cids, &versions, occasion).await,
+        }?;
+        for (copy, versions) in copies.iter_mut().zip(versions) {
+            copy.state = versions.translate(copy.state);
+        }
+        Ok(copies)
     }
 
     async fn name_daemons(&self, question: Question, peer: PeerId, copies: &mut [PeerCopy]) {
@@ -76,16 +90,14 @@ impl Census {
         }
     }
 
-    async fn details(&self, peer: PeerId, cids: Vec<Cid>) -> Answer {
-        // Peers that do not answer lose their pins, so each gets the whole timeout.
-        let rpc = self.rpc.patient();
+    async fn details(&self, rpc: &Rpc, peer: PeerId, cids: Vec<Cid>) -> Answer {
         let asking = async {
             match rpc.call::<TrackerRpc::Statuses>(Target::Peer(peer), cids.clone()).await {
                 Ok(infos) if infos.iter().map(|info| &info.cid).eq(&cids) => {
                     Ok(infos.into_iter().map(|info| PeerCopy::of(peer, info.status)).collect())
                 }
                 Err(error) if error.kind == RpcErrorKind::Unreachable => Err(CopyState::Silent),
-                Ok(_) | Err(_) => self.one_by_one(&rpc, peer, cids).await,
+                Ok(_) | Err(_) => self.one_by_one(rpc, peer, cids).await,
             }
         };
         in_time(&*self.clock, CALL_TIMEOUT, asking).await.unwrap_or(Err(CopyState::Silent))
@@ -102,8 +114,8 @@ impl Census {
         }
     }
 
-    async fn confirmations(&self, peer: PeerId, cids: Vec<Cid>, occasion: u64) -> Answer {
-        let versions = blocking(|| cids.iter().map(|cid| self.version_of(cid)).collect());
+    async fn confirmations(&self, peer: PeerId, cids: Vec<Cid>, versions: &[Versions], occasion: u64) -> Answer {
+        let versions = versions.iter().map(|versions| versions.own.digest as u32).collect();
         let request = ConfirmRequest { by: self.rpc.me(), occasion, cids: cids.clone(), versions };
         let mut copies = match self.call::<TrackerRpc::Confirm>(&self.rpc, peer, request).await? {
             Ok(answer) if answer.copies.iter().map(|holding| &holding.cid).eq(&cids) => {
@@ -129,7 +141,7 @@ impl Census {
     async fn one_by_one(&self, rpc: &Rpc, peer: PeerId, cids: Vec<Cid>) -> Answer {
         let ask = |cid: Cid| async move {
             match self.call::<TrackerRpc::Status>(rpc, peer, cid).await? {
-                Ok(info) => Ok(PeerCopy::of(peer, info.status)),
+                Ok(info) => Ok(self.copy_by_time(peer, info)),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => Err(CopyState::Refuses),
                 Err(_) => Err(CopyState::Silent),
             }
@@ -146,12 +158,12 @@ impl Census {
         in_time(&*self.clock, ANSWER_MAX, rpc.call::<M>(Target::Peer(peer), request)).await.ok_or(CopyState::Silent)
     }
 
-    /// A number that changes when this peer learns that a pin was moved or made again.
-    fn version_of(&self, cid: &Cid) -> u32 {
-        let pin = self.state.get(cid).ok().flatten();
-        let mut hasher = DefaultHasher::new();
-        pin.map(|pin| (pin.timestamp.unix_nanos(), pin.allocations)).hash(&mut hasher);
-        hasher.finish() as u32
+    /// Reads the status at a peer that cannot name its versions. The time of its pin can show that it is behind.
+    fn copy_by_time(&self, peer: PeerId, info: PinInfo) -> PeerCopy {
+        let pin = blocking(|| self.state.get(&info.cid)).ok().flatten();
+        let is_behind = pin.is_some_and(|pin| is_earlier(&info, &pin));
+        let copy = PeerCopy::of(peer, info.status);
+        if is_behind && copy.state == CopyState::Whole { PeerCopy { state: CopyState::Outdated, ..copy } } else { copy }
     }
 }
 
@@ -160,7 +172,7 @@ fn copy_of(peer: PeerId, Holding { status, error, progress, .. }: Holding) -> Pe
 }
 
 /// Divides CIDs into groups that fit into a request.
-fn questions(cids: Vec<Cid>) -> Vec<Vec<Cid>> {
+pub(super) fn questions(cids: Vec<Cid>) -> Vec<Vec<Cid>> {
     let (mut groups, mut bytes) = (Vec::<Vec<Cid>>::new(), usize::MAX);
     for cid in cids {
         let size = cid.to_string().len() + CID_HEAD_BYTES;

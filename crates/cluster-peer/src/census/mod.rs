@@ -1,11 +1,13 @@
 //! Asks peers whether they run, and what they have of some pins. The states and their count are in
-//! `cluster_types::copies`, and the calls in `asking`.
+//! `cluster_types::copies`, and the calls in `asking` and `versions`.
 
 mod asking;
+mod versions;
 
 use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcErrorKind, Target};
+use cluster_core::pinset::leaving::is_worth_checking;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::{Cid, PeerId, Pin};
 use futures::future::BoxFuture;
@@ -91,6 +93,17 @@ impl Tally {
         tally
     }
 
+    /// Asks the allocated peers about each pin, and to check their copies if enough have one.
+    pub(crate) async fn confirm<F>(pins: &[Pin], take: impl Fn(Question, Asked) -> F) -> Self
+    where
+        F: Future<Output = Self>,
+    {
+        let mut tally = take(Question::Status, holders_of(pins)).await;
+        let held = holders_of(pins.iter().filter(|pin| is_worth_checking(pin, tally.of(&pin.cid))));
+        tally.0.extend(take(Question::Confirm(0), held).await.0);
+        tally
+    }
+
     /// One for each peer that was asked, in the order of their IDs.
     pub(crate) fn of(&self, cid: &Cid) -> &[PeerCopy] {
         self.0.get(cid).map_or(&[], Vec::as_slice)
@@ -98,11 +111,6 @@ impl Tally {
 
     pub(crate) fn count(&self, cid: &Cid, counting: Counting) -> usize {
         copies::count(self.of(cid), counting)
-    }
-
-    /// Later answers replace those for the same CIDs.
-    pub(crate) fn update(&mut self, later: Self) {
-        self.0.extend(later.0);
     }
 }
 

@@ -10,7 +10,6 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_types::copies::PeerCopy;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, PinType, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::future::join_all;
@@ -179,16 +178,9 @@ impl MainCluster {
         for (cid, at) in &placed {
             facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
-        // A peer that is behind would answer for an earlier pin, which it is about to remove. So this comes first.
-        let agreed_by = async |(peer, cids): (&PeerId, &Vec<Cid>)| (*peer, self.planner.agreed_by(*peer, cids).await);
-        let agreed = BTreeMap::from_iter(join_all(asked.iter().map(agreed_by)).await);
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer));
         let tally = self.census.take(Question::Details, asked).await;
-        let is_confirmed = |cid: &Cid, at: &Placement| {
-            let is_current = |copy: &PeerCopy| agreed.get(&copy.peer).is_some_and(|agreed| agreed.contains(cid));
-            is_settled(at, tally.of(cid), me) && tally.of(cid).iter().all(|it| is_current(it) || !it.state.is_answer())
-        };
-        Ok(placed.iter().filter(|(cid, at)| !is_confirmed(cid, at)).map(|(cid, _)| *cid).collect())
+        Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a

@@ -4,7 +4,6 @@
 use super::MainCluster;
 use super::sharded::Root;
 use crate::pinlog::Change;
-use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, Refusal, follow};
@@ -106,10 +105,12 @@ impl MainCluster {
 
     /// This CID, or if no peer has all of its content yet, the version that it was to replace.
     pub(super) async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
-        let Some(earlier) = self.stored_pin(cid).await?.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
-        let may_hold =
-            |copy: &PeerCopy| copy.state.counts(Counting::Readable) || matches!(copy.state, CopyState::Unknown(_));
-        Ok(if PeerCopy::all(&self.status(&cid).await?).iter().any(may_hold) { cid } else { earlier })
+        let Some(pin) = self.stored_pin(cid).await? else { return Ok(cid) };
+        let Some(earlier) = pin.options.pin_update else { return Ok(cid) };
+        let may_hold = |copy: &PeerCopy| {
+            copy.state.counts(Counting::Readable) || matches!(copy.state, CopyState::Unknown(_) | CopyState::Silent)
+        };
+        Ok(if self.copies_of(&pin).await?.iter().any(may_hold) { cid } else { earlier })
     }
 
     /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.

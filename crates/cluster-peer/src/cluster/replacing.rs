@@ -127,7 +127,7 @@ impl MainCluster {
                 self.count_unconfirmed(pins, &mut waiting).await;
             }
         }
-        // It can also have the only copy of a pin that is no longer allocated to it.
+        // It can also have the only copy of a pin that has moved to other peers.
         let mut pages = Arc::clone(&self.planner).held();
         while let Some(page) = pages.next().await {
             let mut pins = page?;

@@ -2,12 +2,14 @@
 
 use super::MainCluster;
 use super::merge::Merge;
+use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{
     Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, RpcErrorKind, Target, UnaryMethod,
 };
+use cluster_types::copies::PeerCopy;
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, PinInfoShort, PinType, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -17,6 +19,9 @@ use std::time::Duration;
 
 /// The timeout for a peer that is asked about one pin.
 pub(super) const ITEM_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long the status of one pin waits for acknowledged changes.
+const SYNCED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A peer, and the status of pins there.
 type Listed = (PeerId, PageStream<PinInfo, RpcError>);
@@ -35,6 +40,9 @@ impl MainCluster {
     where
         M: UnaryMethod<Req = Cid, Resp = PinInfo>,
     {
+        // With raft, a change is acknowledged before this peer has it. Without a leader, a status is needed most.
+        let _else_it_is_as_old_as_the_pinset =
+            in_time(&*self.parts.clock, SYNCED_WITHIN, self.parts.consensus.wait_for_sync()).await;
         let members = self.asked().await?;
         let now = self.parts.clock.now().wall;
         let Some(pin) = self.stored_pin(*cid).await? else { return self.ask_about_gone::<M>(cid, &members, now).await };
@@ -48,12 +56,8 @@ impl MainCluster {
         for peer in others.difference(&holders) {
             global.add(self.entry(&pin, *peer, TrackerStatus::REMOTE, now, ""));
         }
-        for (peer, answer) in join_all(holders.iter().map(|peer| self.ask_one::<M>(*peer, *cid))).await {
+        for (peer, answer) in join_all(holders.iter().map(|peer| self.ask_holder::<M>(*peer, &pin, now))).await {
             match answer {
-                // That peer does not have the latest change of the pin yet.
-                Ok(info) if is_remote_by_earlier_pin(&info, &pin) => {
-                    global.add(self.entry(&pin, peer, TrackerStatus::PIN_QUEUED, now, ""));
-                }
                 Ok(info) => global.add(info),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => {}
                 Err(error) => global.add(self.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, &error.message)),
@@ -78,20 +82,42 @@ impl MainCluster {
         let mut global = GlobalPinInfo::default();
         for peer in members {
             let entry = self.entry(&gone, *peer, TrackerStatus::UNPINNED, now, "");
-            let own = if *peer == me { self.ask_one::<M>(me, *cid).await.1.ok() } else { None };
+            let own = if *peer == me {
+                self.in_item_time(self.parts.rpc.call::<M>(Target::Peer(me), *cid)).await.ok()
+            } else {
+                None
+            };
             let short = own.filter(|own| own.status.status != TrackerStatus::UNDEFINED).map(|own| own.status);
             global.add(PinInfo { status: short.unwrap_or_else(|| entry.status.clone()), ..entry });
         }
         Ok(global)
     }
 
-    async fn ask_one<M>(&self, peer: PeerId, cid: Cid) -> (PeerId, Result<PinInfo, RpcError>)
+    /// At a holder that has another version of the pin, this one is still queued.
+    async fn ask_holder<M>(&self, peer: PeerId, pin: &Pin, now: Timestamp) -> (PeerId, Result<PinInfo, RpcError>)
     where
         M: UnaryMethod<Req = Cid, Resp = PinInfo>,
     {
-        let asking = self.parts.rpc.call::<M>(Target::Peer(peer), cid);
-        let answer = in_time(&*self.parts.clock, ITEM_TIMEOUT, asking).await;
-        (peer, answer.unwrap_or_else(|| Err(super::late())))
+        let asking = async {
+            let versions = self.census.versions(&self.parts.rpc, peer, &[pin.cid]).await;
+            let info = self.parts.rpc.call::<M>(Target::Peer(peer), pin.cid).await?;
+            let is_other = versions.map_or(true, |all| all.iter().any(|versions| versions.differ(&info, pin)));
+            let is_done = info.status.status.intersects(TrackerStatus::PINNED | TrackerStatus::SHARDED);
+            let is_queued = is_other && is_done || is_remote_by_earlier_pin(&info, pin);
+            Ok(if is_queued { self.entry(pin, peer, TrackerStatus::PIN_QUEUED, now, "") } else { info })
+        };
+        (peer, self.in_item_time(asking).await)
+    }
+
+    async fn in_item_time(&self, asking: impl Future<Output = Result<PinInfo, RpcError>>) -> Result<PinInfo, RpcError> {
+        in_time(&*self.parts.clock, ITEM_TIMEOUT, asking).await.unwrap_or_else(|| Err(super::late()))
+    }
+
+    /// The copies at the peers that should hold a pin.
+    pub(super) async fn copies_of(&self, pin: &Pin) -> Result<Vec<PeerCopy>, ClusterError> {
+        let is_for_all = pin.is_everywhere() || pin.allocations.is_empty();
+        let peers = if is_for_all { self.asked().await? } else { pin.allocations.iter().copied().collect() };
+        Ok(self.census.take(Question::Status, all_of(&peers, &[pin.cid])).await.of(&pin.cid).to_vec())
     }
 
     /// The status of a pin at another peer, if that peer is not asked or does not answer.

@@ -144,6 +144,7 @@ impl CommonPins {
 fn obstacle(copy: &PeerCopy) -> String {
     match copy.state {
         CopyState::Checking => "is checking its copies of them".into(),
+        CopyState::Outdated => "has other versions of them: see `ipfs-cluster-ctl health`".into(),
         CopyState::Silent => "does not answer".into(),
         CopyState::Refuses => "refuses to report its pins: configure it to trust this peer".into(),
         _ if copy.is_shared => "uses the same IPFS daemon, and has not pinned them yet".into(),
@@ -158,7 +159,7 @@ async fn may_hold(connector: Option<&dyn IpfsConnector>, cid: &Cid, own: &PeerCo
     match own.state {
         // A client may have stored the blocks only here.
         CopyState::Whole | CopyState::Fetching | CopyState::Retrying(_) | CopyState::Damaged(_) => Ok(true),
-        CopyState::Silent | CopyState::Refuses => Ok(true),
+        CopyState::Outdated | CopyState::Silent | CopyState::Refuses => Ok(true),
         CopyState::Unknown(_) => Err(own.said.error.clone()),
         // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
         CopyState::Failed(_) | CopyState::Dropped => {

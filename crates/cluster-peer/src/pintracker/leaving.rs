@@ -6,8 +6,8 @@
 
 use super::shell::TrackerShell;
 use crate::backoff::backoff_after;
-use crate::census::{AskPeer, Asked, Tally, holders_of};
-use crate::sharding::shards_in;
+use crate::census::{Asked, Question, Tally};
+use crate::sharding::Forms;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, TrackerError};
@@ -15,8 +15,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
-use cluster_core::pinset::leaving::{Release, is_worth_checking, may_leave, release};
-use cluster_core::pinset::sharded::Whole;
+use cluster_core::pinset::leaving::{Release, release};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::copies::{CopyState, PeerCopy};
@@ -79,8 +78,9 @@ pub(super) struct Confirmations {
 
 #[derive(Debug)]
 struct Confirmed {
-    /// The peers that were asked, and when.
+    /// The peers that were asked, for which depth, and when.
     peers: Vec<PeerId>,
+    max_depth: i32,
     at: Timestamp,
     release: Release,
 }
@@ -130,7 +130,8 @@ impl TrackerShell {
     pub(super) fn may_let_go(&self, pin: &Pin) -> Option<Release> {
         let (now, confirmed) = (self.now(), self.confirmations.confirmed().remove(&pin.cid));
         let is_valid = |at: Timestamp| at <= now && now < at.saturating_add(CONFIRMED_FOR);
-        let confirmed = confirmed.filter(|confirmed| confirmed.peers == pin.allocations && is_valid(confirmed.at));
+        let is_of_pin = |it: &Confirmed| it.peers == pin.allocations && it.max_depth == pin.max_depth;
+        let confirmed = confirmed.filter(|confirmed| is_of_pin(confirmed) && is_valid(confirmed.at));
         if confirmed.is_none() {
             self.confirmations.is_needed.store(true, Ordering::Relaxed);
         }
@@ -142,24 +143,12 @@ impl TrackerShell {
         release(pin, self.ask_all(std::slice::from_ref(pin)).await.of(&pin.cid)).is_ok()
     }
 
-    /// Whether content that is now pinned in shards can be unpinned as a whole. A root can win a conflict after its
-    /// shards were collected.
-    pub(super) async fn may_leave_to_shards(&self, whole: Whole) -> Result<bool, ClusterError> {
+    /// Whether content that is now pinned in shards can be unpinned as a whole.
+    pub(super) async fn may_leave_to_shards(&self, root: &Pin) -> Result<bool, ClusterError> {
         let connector = &*self.parts.connector;
-        if !connector.has_block(&whole.root).await? {
-            return Ok(true);
-        }
-        let Ok(shards) = shards_in(connector, &*self.parts.clock, &whole.list).await else { return Ok(false) };
-        for shards in shards.chunks(ITEMS_AT_ONCE) {
-            let pins = blocking(|| shards.iter().map(|shard| self.state.get(shard)).collect::<Result<Option<_>, _>>())?;
-            let Some(mut pins): Option<Vec<Pin>> = pins else { return Ok(false) };
-            pins.iter_mut().filter(|pin| pin.is_everywhere()).for_each(|pin| pin.allocations = vec![self.parts.me]);
-            let tally = self.ask_all(&pins).await;
-            if pins.iter().any(|pin| may_leave(pin, tally.of(&pin.cid)).is_err()) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let forms = Forms { me: self.parts.me, state: &*self.state, connector, clock: &*self.parts.clock };
+        let take = |question, asked| self.ask_holders(question, asked);
+        Ok(!connector.has_block(&root.cid).await? || forms.has_copies(root.clone(), take).await?)
     }
 
     /// Why a pin stays here, as far as it is known.
@@ -202,9 +191,9 @@ impl TrackerShell {
                     Ok(release) => {
                         round.confirmed += 1;
                         self.confirmations.fetched().remove(&pin.cid);
-                        self.confirmations
-                            .confirmed()
-                            .insert(pin.cid, Confirmed { peers: pin.allocations, at: now, release });
+                        let confirmed =
+                            Confirmed { peers: pin.allocations, max_depth: pin.max_depth, at: now, release };
+                        self.confirmations.confirmed().insert(pin.cid, confirmed);
                         events.push(Event::Recover(pin.cid));
                     }
                     Err(still_needed) => {
@@ -263,15 +252,12 @@ impl TrackerShell {
         }
     }
 
-    /// Asks the allocated peers about each pin, and to check their copies if enough have one.
     async fn ask_all(&self, pins: &[Pin]) -> Tally {
-        let mut tally = self.ask_holders(&self.parts.statuses, holders_of(pins)).await;
-        let held = holders_of(pins.iter().filter(|pin| is_worth_checking(pin, tally.of(&pin.cid))));
-        tally.update(self.ask_holders(&self.parts.others, held).await);
-        tally
+        Tally::confirm(pins, |question, asked| self.ask_holders(question, asked)).await
     }
 
-    async fn ask_holders(&self, ask_peer: &AskPeer, asked: Asked) -> Tally {
+    async fn ask_holders(&self, question: Question, asked: Asked) -> Tally {
+        let ask_peer = if question == Question::Status { &self.parts.statuses } else { &self.parts.others };
         let ask = |peer: PeerId, cids: Vec<Cid>| async move {
             if self.confirmations.is_silent(&peer, self.now()) {
                 return vec![PeerCopy::new(peer, CopyState::Silent); cids.len()];

@@ -405,8 +405,8 @@ impl TrackerShell {
             return Err(WorkError::Postponed(PINNED_MEANWHILE.into()));
         }
         // In a box, because it is rare and large.
-        if let Some(whole) = pin.as_ref().and_then(Whole::of)
-            && !Box::pin(self.may_leave_to_shards(whole)).await.map_err(failure)?
+        if let Some(root) = pin.as_ref().filter(|pin| Whole::of(pin).is_some())
+            && !Box::pin(self.may_leave_to_shards(root)).await.map_err(failure)?
         {
             return Err(WorkError::Postponed(format!("{KEPT}: waiting for all of its shards to have their copies")));
         }

@@ -75,7 +75,7 @@ impl Planner {
 
     /// Those of these CIDs for which a peer has the same requests as this one. Peers of the reference and of earlier
     /// versions can only say whether they have a pin.
-    pub(crate) async fn agreed_by(&self, peer: PeerId, cids: &[Cid]) -> BTreeSet<Cid> {
+    async fn agreed_by(&self, peer: PeerId, cids: &[Cid]) -> BTreeSet<Cid> {
         if self.rpc.is_silent(&peer) {
             return BTreeSet::new();
         }

@@ -1,10 +1,12 @@
-//! Knows the state of sharded content: which uploads are running (`holds`), and where roots and parts do not match
-//! (`audit`). The main component changes the pins, in `cluster::sharded`.
+//! Knows the state of sharded content: which uploads are running (`holds`), where roots and parts do not match
+//! (`audit`), and when an earlier form can go (`forms`). The main component changes the pins, in `cluster::sharded`.
 
 mod audit;
+mod forms;
 mod holds;
 
 pub(crate) use audit::Findings;
+pub(crate) use forms::Forms;
 
 use crate::cluster::Parts;
 use crate::placement::Roster;
@@ -93,6 +95,10 @@ impl Sharding {
         shards_in(&*self.connector, &*self.clock, list).await
     }
 
+    pub(crate) fn forms(&self) -> Forms<'_> {
+        Forms { me: self.me, state: &*self.state, connector: &*self.connector, clock: &*self.clock }
+    }
+
     /// The root's pin, if it is pinned with this list.
     pub(crate) fn root_of(&self, whole: Whole) -> Result<Option<Pin>, ClusterError> {
         Ok(self.state.get(&whole.root)?.filter(|root| Whole::of(root) == Some(whole)))
@@ -156,7 +162,7 @@ impl Sharding {
         let findings = Arc::clone(&self.findings.lock());
         let damaged = self.damaged();
         let damage = damaged.keys().next().map(|root| {
-            let advice = "the cluster pins them again. If their blocks are gone, add the content again";
+            let advice = "the cluster pins them again. If their blocks are gone, add the content again with --shard";
             let text = format!("sharded pins that lack shards: {}, such as {root}; {advice}", damaged.len());
             Problem::new(ProblemKind::MissingShards, text).of_pins(damaged.len() as u64)
         });
@@ -167,18 +173,14 @@ impl Sharding {
                           json pin ls --filter shard-pin,clusterdag-pin | ipfs-cluster-ctl pin rm -f -`, which refuses \
                           those that are in use";
             let text = format!("leftover shards that no root uses: {}, such as {part}; {advice}", left.len());
-Problem::new(ProblemKind::LeftoverShards, text).of_pins(left.len() as u64)
+            Problem::new(ProblemKind::LeftoverShards, text).of_pins(left.len() as u64)
         });
         damage.into_iter().chain(leftovers).collect()
     }
 }
 
 /// Returns the shards that a cluster DAG lists.
-pub(crate) async fn shards_in(
-    connector: &dyn IpfsConnector,
-    clock: &dyn Clock,
-    list: &Cid,
-) -> Result<Vec<Cid>, ClusterError> {
+async fn shards_in(connector: &dyn IpfsConnector, clock: &dyn Clock, list: &Cid) -> Result<Vec<Cid>, ClusterError> {
     let cause = match in_time(clock, LISTED_WITHIN, connector.block_get(list)).await {
         Some(Ok(data)) => match dag::shard::links(&dag::Block { cid: **list, data }) {
             Ok(shards) if shards.len() <= dag::shard::LINKS_MAX => {
@@ -191,6 +193,6 @@ pub(crate) async fn shards_in(
         None => "no peer has sent it".to_owned(),
     };
     Err(ClusterError::Invalid(format!(
-        "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, or add the content again)"
+        "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, or add the content again with --shard)"
     )))
 }

@@ -5,6 +5,7 @@ use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
 use crate::account::{Fact, Size};
 use crate::backup::BackupHealth;
+use crate::copies::PinVersion;
 use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
@@ -168,6 +169,7 @@ as_json! {
     DrainProgress, "drain progress";
     Holding, "pin status";
     PinsetReport, "pinset report";
+    PinVersion, "version of a pin";
     Problem, "problem";
     Fact, "question";
     Size, "size";

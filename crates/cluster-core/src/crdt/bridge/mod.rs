@@ -150,7 +150,7 @@ pub(super) struct Step<'a, 'b> {
     /// The rows of `crdt_shown` that this step changes. A pin can get thousands of elements in it.
     changed: BTreeMap<Bytes, shown::Shown>,
     values: holding::Values,
-    /// The sort keys of the pins that are no longer held.
+    /// The sort keys of the pins that this step releases.
     released: BTreeSet<Bytes>,
     fetch: Vec<Wanted>,
     has_new_head: bool,

@@ -11,7 +11,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::follow::{self, Standing};
+use cluster_core::pinset::follow::{self, Copies, Standing};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
@@ -159,7 +159,7 @@ impl MainCluster {
         let now = if is_current { self.parts.clock.now().wall } else { Timestamp::ZERO };
         for version in &versions {
             standings.push(Standing {
-                copies: self.copies_of(&version.0).await?,
+                copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
                 replaced_only_by: follow::replaced_only_by(version, now),
             });

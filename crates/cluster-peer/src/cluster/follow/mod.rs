@@ -5,18 +5,15 @@ mod lookups;
 
 use super::MainCluster;
 use super::requests::copies;
-use crate::census::{Question, all_of};
 use crate::pinlog::Change;
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::follow::{self, Copies};
+use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
-use cluster_types::copies::CopyState;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Edit, Owner, PeerId, Pin, PinOptions, Purpose, Requests};
-use futures::future::join_all;
+use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests};
 
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
@@ -174,20 +171,6 @@ impl MainCluster {
         self.parts.consensus.wait_for_sync().await?;
         self.followed.read_all().await?;
         Ok(self.followed.versions(path)?.into_iter().next().map(|(latest, _)| latest))
-    }
-
-    pub(super) async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
-        let is_for_all = pin.is_everywhere() || pin.allocations.is_empty();
-        let peers = if is_for_all { self.asked().await? } else { pin.allocations.iter().copied().collect() };
-        let cids = [pin.cid];
-        // A peer that is behind would answer for an earlier pin, which can be a direct one. So this comes first.
-        let is_behind = async |peer: &PeerId| self.planner.agreed_by(*peer, &cids).await.is_empty().then_some(*peer);
-        let behind = join_all(peers.iter().map(is_behind)).await;
-        let mut copies = self.census.take(Question::Details, all_of(&peers, &cids)).await.of(&pin.cid).to_vec();
-        for copy in copies.iter_mut().filter(|copy| copy.state.is_answer() && behind.contains(&Some(copy.peer))) {
-            copy.state = CopyState::Silent;
-        }
-        Ok(Copies::of(pin, &copies))
     }
 
     /// The latest is removed last, so that the name still has its options after an interruption.

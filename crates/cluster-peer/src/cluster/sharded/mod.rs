@@ -147,7 +147,7 @@ impl MainCluster {
         let Some(lacking) = self.without_copy(needed).await?.into_iter().next() else { return Ok(()) };
         Err(ClusterError::Invalid(format!(
             "unused shards can have the only blocks of sharded content, because no peer has a copy of {lacking}: start \
-             its holders, add that content again, or unpin it"
+             its holders, add that content again with --shard, or unpin it"
         )))
     }
 

@@ -9,7 +9,6 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
-use cluster_core::pinset::follow::Copies;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::{Cid, Owner, Pin};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +57,10 @@ impl MainCluster {
             return Ok(());
         }
         let Some(root) = self.sharding.root_of(whole)? else {
-            if !self.has_own_copies(whole.root).await? {
+            let take = |question, asked| self.census.take(question, asked);
+            if let Some(other_form) = self.stored_pin(whole.root).await?
+                && !self.sharding.forms().has_copies(other_form, take).await?
+            {
                 return Ok(());
             }
             tracing::info!(root = %whole.root, parts = unsettled.len(), "releasing the shards of content that is unpinned");
@@ -79,26 +81,6 @@ impl MainCluster {
             }
         }
         self.request_parts(whole, parts, None).await.map(drop)
-    }
-
-    /// Whether a CID does without the shards of an earlier root. After a conflict, it can be pinned as a whole or in other
-    /// shards, and those can lack their blocks.
-    async fn has_own_copies(&self, root: Cid) -> Result<bool, ClusterError> {
-        let Some(pin) = self.stored_pin(root).await? else { return Ok(true) };
-        let pins = match Whole::of(&pin) {
-            Some(whole) => match self.shard_pins(&whole.list).await {
-                Ok((shards, missing)) if missing.is_empty() => shards,
-                // The audit reports that.
-                _ => return Ok(false),
-            },
-            None => Vec::from_iter((pin.max_depth == -1).then_some(pin)),
-        };
-        for pin in &pins {
-            if self.copies_of(pin).await? != Copies::Complete {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     async fn release_abandoned(&self, abandoned: &[(Cid, Owner)]) -> Result<(), ClusterError> {

@@ -6,10 +6,10 @@ use crate::usage::{Hold, Ledger, has_quota};
 use async_trait::async_trait;
 use cluster_component::component::{Replacement, Successor, Upload};
 use cluster_component::errors::{ClusterError, StateError};
-use cluster_component::rpc::{Caller, PinTracker};
+use cluster_component::rpc::Caller;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
-use cluster_types::copies::{self, PeerCopy};
+use cluster_types::copies;
 use cluster_types::follow::KEY_PREFIX;
 use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests};
 use futures::FutureExt;
@@ -130,10 +130,10 @@ impl TenantView {
     /// The size of content that the cluster has already, if a holder reports it.
     async fn size_at_holders(&self, requests: &Requests) -> Result<Size, ClusterError> {
         let is_whole = |pin: &Pin| pin.kind == PinType::Data && pin.options.mode == PinMode::Recursive;
-        let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(is_whole)) else {
+        let Some(pin) = requests.pin().filter(|_| requests.by_owner.values().all(is_whole)) else {
             return Ok(Size::default());
         };
-        let bytes = copies::bytes(&PeerCopy::all(&self.cluster.ask_about::<PinTracker::Status>(&cid).await?));
+        let bytes = copies::bytes(&self.cluster.copies_of(&pin).await?);
         Ok(Size { is_complete: bytes > 0, bytes })
     }
 

@@ -6,10 +6,12 @@ use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock;
 use cluster_core::allocate::closest::is_closest;
+use cluster_testkit::disk::DiskFault;
 use cluster_testkit::invariant::WorldView;
 use cluster_testkit::net::Faults;
+use cluster_types::copies::CopyState;
 use cluster_types::store::StoreError;
-use cluster_types::{Alert, GlobalPinInfo, GoDuration, Multiaddr, PeerId, Pin, PinOptions, TrackerStatus};
+use cluster_types::{Alert, GlobalPinInfo, GoDuration, Multiaddr, PeerId, Pin, PinMode, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -797,4 +799,45 @@ fn a_restarted_peer_keeps_content_that_others_do_not_have_yet() {
     assert_eq!(restart_after_move(false), (1, vec![true; 3]));
     // The planted fault: the peer does not ask the others.
     assert_eq!(restart_after_move(true).0, 0);
+}
+
+#[test]
+fn a_holder_that_is_behind_has_not_pinned_the_new_version() {
+    let mut cluster = Cluster::of(2, &setup(1, 1));
+    let options = PinOptions { user_allocations: Some(vec![cluster.id(1)]), ..PinOptions::default() };
+    let direct = Pin::new(cid(1), PinOptions { mode: PinMode::Direct, ..options });
+    cluster.ask(0, |c| async move { c.pin(direct).await }).expect("pinned");
+    cluster.run(5);
+    let at_holder = |cluster: &Cluster| cluster.status(0, 1).peer_map[&cluster.id(1)].status;
+    assert_eq!(at_holder(&cluster), TrackerStatus::PINNED);
+
+    cluster.change(1, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+    cluster.pin_at(0, 1, cluster.id(1));
+    assert_eq!(at_holder(&cluster), TrackerStatus::PIN_QUEUED);
+
+    cluster.change(1, |peer, ground| peer.set_disk(None, ground));
+    cluster.run(120);
+    assert_eq!(at_holder(&cluster), TrackerStatus::PINNED);
+}
+
+#[test]
+fn the_direct_pin_of_a_holder_that_is_behind_confirms_no_whole_copy() {
+    let mut cluster = Cluster::of(2, &setup(1, 1));
+    let pin = |mode, holder: usize| Pin {
+        allocations: vec![cluster.id(holder)],
+        ..Pin::new(cid(1), PinOptions { mode, ..PinOptions::default() })
+    };
+    let [direct, whole, moved] = [pin(PinMode::Direct, 1), pin(PinMode::Recursive, 0), pin(PinMode::Recursive, 1)];
+    let log = |cluster: &Cluster, pin: Pin| {
+        let consensus = cluster.peers[0].consensus();
+        cluster.ask(0, |_| async move { consensus.log_pin(pin).await }).expect("logged");
+        cluster.run(20);
+    };
+    log(&cluster, direct);
+    cluster.change(1, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+    log(&cluster, whole);
+    log(&cluster, moved);
+
+    let own = cluster.ask(0, |c| async move { c.status_local(&cid(1)).await }).expect("a status").status;
+    assert_eq!(CopyState::of(own.status, &own.error), CopyState::Kept);
 }
