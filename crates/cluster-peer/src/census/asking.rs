@@ -1,6 +1,6 @@
 //! The calls with which one peer is asked about its copies, also one of the reference or of an earlier version.
 
-use super::versions::{Versions, is_earlier};
+use super::versions::Versions;
 use super::{CALL_TIMEOUT, CALLS_AT_ONCE, Census, Question};
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target, UnaryMethod};
@@ -58,12 +58,22 @@ impl Census {
             Question::Status | Question::Confirm(_) => (self.rpc.clone(), ANSWER_MAX),
         };
         let versions = in_time(&*self.clock, timeout, self.versions(&rpc, peer, &cids)).await;
-        let Some(Ok(versions)) = versions else { return Err(CopyState::Silent) };
-        let mut copies = match question {
-            Question::Details => self.details(&rpc, peer, cids).await,
-            Question::Status => self.statuses(peer, cids).await,
-            Question::Confirm(occasion) => self.confirmations(peer, cids, &versions, occasion).await,
-        }?;
+        let Some(Ok(mut versions)) = versions else { return Err(CopyState::Silent) };
+        let mut details = None;
+        if question == Question::Details || !versions.iter().all(|versions| versions.are_known()) {
+            let limit = (question == Question::Details).then_some(CALL_TIMEOUT);
+            match in_time(&*self.clock, limit, self.details(&rpc, peer, &cids)).await.ok_or(CopyState::Silent)? {
+                Ok(infos) => details = Some(self.read_details(peer, infos, &mut versions)),
+                // An earlier version answers the other questions of any peer.
+                Err(CopyState::Refuses) if question != Question::Details => {}
+                Err(state) => return Err(state),
+            }
+        }
+        let mut copies = match (question, details) {
+            (Question::Confirm(occasion), _) => self.confirmations(peer, cids, &versions, occasion).await?,
+            (_, Some(copies)) => copies,
+            (_, None) => self.statuses(peer, cids).await?,
+        };
         for (copy, versions) in copies.iter_mut().zip(versions) {
             copy.state = versions.translate(copy.state);
         }
@@ -90,17 +100,22 @@ impl Census {
         }
     }
 
-    async fn details(&self, rpc: &Rpc, peer: PeerId, cids: Vec<Cid>) -> Answer {
-        let asking = async {
-            match rpc.call::<TrackerRpc::Statuses>(Target::Peer(peer), cids.clone()).await {
-                Ok(infos) if infos.iter().map(|info| &info.cid).eq(&cids) => {
-                    Ok(infos.into_iter().map(|info| PeerCopy::of(peer, info.status)).collect())
-                }
-                Err(error) if error.kind == RpcErrorKind::Unreachable => Err(CopyState::Silent),
-                Ok(_) | Err(_) => self.one_by_one(rpc, peer, cids).await,
+    async fn details(&self, rpc: &Rpc, peer: PeerId, cids: &[Cid]) -> Result<Vec<PinInfo>, CopyState> {
+        match self.call::<TrackerRpc::Statuses>(rpc, peer, cids.to_vec()).await? {
+            Ok(infos) if infos.iter().map(|info| &info.cid).eq(cids) => Ok(infos),
+            Err(error) if error.kind == RpcErrorKind::Unreachable => Err(CopyState::Silent),
+            Ok(_) | Err(_) => self.one_by_one(rpc, peer, cids.to_vec()).await,
+        }
+    }
+
+    /// Also completes the versions that the peer could not name.
+    fn read_details(&self, peer: PeerId, infos: Vec<PinInfo>, versions: &mut [Versions]) -> Vec<PeerCopy> {
+        for (versions, info) in versions.iter_mut().zip(&infos).filter(|(versions, _)| !versions.are_known()) {
+            if let Ok(Some(pin)) = blocking(|| self.state.get(&info.cid)) {
+                *versions = versions.or_by(info, &pin);
             }
-        };
-        in_time(&*self.clock, CALL_TIMEOUT, asking).await.unwrap_or(Err(CopyState::Silent))
+        }
+        infos.into_iter().map(|info| PeerCopy::of(peer, info.status)).collect()
     }
 
     async fn statuses(&self, peer: PeerId, cids: Vec<Cid>) -> Answer {
@@ -110,7 +125,10 @@ impl Census {
             }
             Err(error) if error.kind == RpcErrorKind::Unreachable => Err(CopyState::Silent),
             // A peer that does not know the call, or a CID that is too long for it.
-            Ok(_) | Err(_) => self.one_by_one(&self.rpc, peer, cids).await,
+            Ok(_) | Err(_) => {
+                let infos = self.one_by_one(&self.rpc, peer, cids).await?;
+                Ok(infos.into_iter().map(|info| PeerCopy::of(peer, info.status)).collect())
+            }
         }
     }
 
@@ -138,10 +156,10 @@ impl Census {
     }
 
     /// Peers of the reference, and earlier versions, answer only peers that they trust, and one CID at a time.
-    async fn one_by_one(&self, rpc: &Rpc, peer: PeerId, cids: Vec<Cid>) -> Answer {
+    async fn one_by_one(&self, rpc: &Rpc, peer: PeerId, cids: Vec<Cid>) -> Result<Vec<PinInfo>, CopyState> {
         let ask = |cid: Cid| async move {
             match self.call::<TrackerRpc::Status>(rpc, peer, cid).await? {
-                Ok(info) => Ok(self.copy_by_time(peer, info)),
+                Ok(info) => Ok(info),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => Err(CopyState::Refuses),
                 Err(_) => Err(CopyState::Silent),
             }
@@ -156,14 +174,6 @@ impl Census {
         request: M::Req,
     ) -> Result<Result<M::Resp, RpcError>, CopyState> {
         in_time(&*self.clock, ANSWER_MAX, rpc.call::<M>(Target::Peer(peer), request)).await.ok_or(CopyState::Silent)
-    }
-
-    /// Reads the status at a peer that cannot name its versions. The time of its pin can show that it is behind.
-    fn copy_by_time(&self, peer: PeerId, info: PinInfo) -> PeerCopy {
-        let pin = blocking(|| self.state.get(&info.cid)).ok().flatten();
-        let is_behind = pin.is_some_and(|pin| is_earlier(&info, &pin));
-        let copy = PeerCopy::of(peer, info.status);
-        if is_behind && copy.state == CopyState::Whole { PeerCopy { state: CopyState::Outdated, ..copy } } else { copy }
     }
 }
 

@@ -23,9 +23,21 @@ impl Versions {
         self.theirs.map_or(state, |theirs| theirs.translate(state, self.own))
     }
 
-    /// Whether a status is about another version than `pin`.
-    pub(crate) fn differ(self, status: &PinInfo, pin: &Pin) -> bool {
-        self.theirs.map_or_else(|| is_earlier(status, pin), |theirs| theirs != self.own)
+    pub(super) fn are_known(self) -> bool {
+        self.theirs.is_some()
+    }
+
+    pub(crate) fn differ(self) -> bool {
+        self.theirs.is_some_and(|theirs| theirs != self.own)
+    }
+
+    /// Infers what the peer could not say from its status, which has the time and the metadata of its pin. If these
+    /// show that it is behind, its pin can be a direct one.
+    pub(crate) fn or_by(self, status: &PinInfo, pin: &Pin) -> Self {
+        let has_metadata = status.metadata.iter().flatten().eq(pin.options.metadata.iter().flatten());
+        let is_current = has_metadata && status.created.unix_secs() >= pin.timestamp.unix_secs();
+        let inferred = if is_current { self.own } else { PinVersion { digest: 0, is_direct: true } };
+        Self { theirs: self.theirs.or(Some(inferred)), ..self }
     }
 }
 
@@ -49,7 +61,31 @@ impl Census {
     }
 }
 
-/// Whether a status is about a pin from an earlier second. Nothing else shows the version of a peer that cannot name it.
-pub(super) fn is_earlier(status: &PinInfo, pin: &Pin) -> bool {
-    status.created.unix_secs() < pin.timestamp.unix_secs()
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::{PinInfoShort, PinOptions, Timestamp};
+
+    #[test]
+    fn a_peer_that_names_no_version_is_behind_if_its_status_shows_another_pin() {
+        let at = |secs| Timestamp::from_unix(secs, 0);
+        let pin = Pin { timestamp: at(10), ..Pin::new(Cid(Default::default()), PinOptions::default()) };
+        let state = |created, metadata: &[(&str, &str)]| {
+            let status = PinInfo {
+                cid: pin.cid,
+                name: String::new(),
+                peer: PeerId::random(),
+                allocations: None,
+                origins: None,
+                created: at(created),
+                metadata: Some(metadata.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()),
+                status: PinInfoShort::default(),
+            };
+            let versions = Versions { own: PinVersion { digest: 1, is_direct: false }, theirs: None };
+            versions.or_by(&status, &pin).translate(CopyState::Confirmed)
+        };
+
+        assert_eq!(state(10, &[]), CopyState::Confirmed);
+        assert_eq!([state(9, &[]), state(10, &[("a", "b")])], [CopyState::Fetching; 2]);
+    }
 }

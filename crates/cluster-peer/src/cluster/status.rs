@@ -41,8 +41,7 @@ impl MainCluster {
         M: UnaryMethod<Req = Cid, Resp = PinInfo>,
     {
         // With raft, a change is acknowledged before this peer has it. Without a leader, a status is needed most.
-        let _else_it_is_as_old_as_the_pinset =
-            in_time(&*self.parts.clock, SYNCED_WITHIN, self.parts.consensus.wait_for_sync()).await;
+        let synced = in_time(&*self.parts.clock, SYNCED_WITHIN, self.parts.consensus.wait_for_sync()).await;
         let members = self.asked().await?;
         let now = self.parts.clock.now().wall;
         let Some(pin) = self.stored_pin(*cid).await? else { return self.ask_about_gone::<M>(cid, &members, now).await };
@@ -56,7 +55,9 @@ impl MainCluster {
         for peer in others.difference(&holders) {
             global.add(self.entry(&pin, *peer, TrackerStatus::REMOTE, now, ""));
         }
-        for (peer, answer) in join_all(holders.iter().map(|peer| self.ask_holder::<M>(*peer, &pin, now))).await {
+        // The change that this peer lacks can have made the pin recursive.
+        let is_stale = synced != Some(Ok(())) && pin.kind == PinType::Data && pin.max_depth == 0;
+        for (peer, answer) in join_all(holders.iter().map(|peer| self.ask_holder::<M>(*peer, &pin, is_stale))).await {
             match answer {
                 Ok(info) => global.add(info),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => {}
@@ -94,16 +95,17 @@ impl MainCluster {
     }
 
     /// At a holder that has another version of the pin, this one is still queued.
-    async fn ask_holder<M>(&self, peer: PeerId, pin: &Pin, now: Timestamp) -> (PeerId, Result<PinInfo, RpcError>)
+    async fn ask_holder<M>(&self, peer: PeerId, pin: &Pin, is_stale: bool) -> (PeerId, Result<PinInfo, RpcError>)
     where
         M: UnaryMethod<Req = Cid, Resp = PinInfo>,
     {
         let asking = async {
             let versions = self.census.versions(&self.parts.rpc, peer, &[pin.cid]).await;
             let info = self.parts.rpc.call::<M>(Target::Peer(peer), pin.cid).await?;
-            let is_other = versions.map_or(true, |all| all.iter().any(|versions| versions.differ(&info, pin)));
+            let is_other = is_stale || versions.map_or(true, |all| all.iter().any(|it| it.or_by(&info, pin).differ()));
             let is_done = info.status.status.intersects(TrackerStatus::PINNED | TrackerStatus::SHARDED);
             let is_queued = is_other && is_done || is_remote_by_earlier_pin(&info, pin);
+            let now = self.parts.clock.now().wall;
             Ok(if is_queued { self.entry(pin, peer, TrackerStatus::PIN_QUEUED, now, "") } else { info })
         };
         (peer, self.in_item_time(asking).await)
