@@ -3,6 +3,7 @@
 
 use super::MainCluster;
 use super::requests::setting;
+use crate::census::{Question, all_of};
 use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -102,7 +103,10 @@ impl MainCluster {
 
     /// Those of these CIDs of which no peer that answers has a complete copy.
     pub(super) async fn without_copy(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
-        let survey = self.census.quick_survey(&mut self.roster.present().await?, &cids).await;
+        let mut peers = self.roster.present().await?;
+        peers.retain(|peer| !self.parts.rpc.is_silent(peer));
+        // A follower that does not trust this peer gives no details.
+        let survey = self.census.take(Question::Status, all_of(&peers, &cids)).await;
         cids.retain(|cid| survey.count(cid, Counting::Readable) == 0);
         Ok(cids)
     }
