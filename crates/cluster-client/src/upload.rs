@@ -227,6 +227,13 @@ pub fn entries_of(path: &Path, take: Take) -> Result<Vec<Entry>, ClientError> {
     } else {
         path.to_owned()
     };
+    // Such as `/dev/stdin`, or what a shell passes for `<(command)`. Nobody means the link.
+    if real.is_symlink()
+        && (real.starts_with("/dev/fd") || real.starts_with("/proc") || real == Path::new("/dev/stdin"))
+    {
+        let advice = "send its data to standard input, and add `-`";
+        return Err(ClientError::Local(format!("{} is only a link to an open file: {advice}", path.display())));
+    }
     let name = real.components().next_back().map(|last| utf8(last.as_os_str(), path)).transpose()?.unwrap_or_default();
     let mut entries = Vec::new();
     collect(&real, name, take, &mut entries)?;
@@ -315,6 +322,15 @@ mod tests {
 
     fn names(entries: &[Entry]) -> Vec<&str> {
         entries.iter().map(|e| e.name.as_str()).collect()
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_link_to_an_open_file_is_not_taken_for_its_content() {
+        for path in ["/dev/stdin", "/dev/fd/1", "/proc/self/fd/1"] {
+            let error = entries_of(Path::new(path), Take { recursive: false, hidden: false }).expect_err(path);
+            assert!(error.to_string().ends_with("add `-`"), "{error}");
+        }
     }
 
     #[test]
