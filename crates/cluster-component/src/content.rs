@@ -36,7 +36,7 @@ pub enum ContentKind {
     /// A directory.
     Directory,
     /// A symbolic link to this target.
-    Symlink(String),
+    Symlink(Bytes),
     /// Data that is not a file or a directory.
     Data,
 }
@@ -133,6 +133,8 @@ pub struct Providers {
 pub struct ContentEntry {
     /// Its name.
     pub name: String,
+    /// The stored name, if it is not UTF-8. Then `name` has replacement characters.
+    pub raw_name: Option<Vec<u8>>,
     /// The CID of its root block.
     pub cid: Cid,
     /// Size of all its blocks in bytes.

@@ -223,7 +223,12 @@ impl Content for EmbeddedContent {
                     let Some(cid) = list.need() else { return Ok(None) };
                     let data = reading.read(&node, Cid(cid), list.wants()).await?;
                     let entries = list.supply(&data).map_err(unreadable)?;
-                    let entry = |e: read::ListedEntry| ContentEntry { name: e.name, cid: Cid(e.cid), size: e.tsize };
+                    let entry = |e: read::ListedEntry| ContentEntry {
+                        name: e.name,
+                        raw_name: e.raw_name,
+                        cid: Cid(e.cid),
+                        size: e.tsize,
+                    };
                     Ok(Some((entries.into_iter().map(entry).collect::<Vec<_>>(), (list, reading))))
                 }
             });

@@ -140,7 +140,7 @@ struct Rows {
 }
 
 impl Rows {
-    fn row(&mut self, ContentEntry { name, cid, size }: &ContentEntry) -> String {
+    fn row(&mut self, ContentEntry { name, cid, size, .. }: &ContentEntry) -> String {
         (self.count, self.bytes) = (self.count + 1, self.bytes.saturating_add(*size));
         let href = format!("{}{}", self.here, component_escaped(name));
         let link = cid_link(&self.site, cid, name);
@@ -225,7 +225,12 @@ mod tests {
         let path = format!("/ipfs/{CID}/%3Cscript%3E%22/");
         let read = ask::read(&http::Method::GET, Site::Paths, &path, "", &http::HeaderMap::new());
         let Ok(Reading::Ask(ask)) = read else { panic!("{read:?}") };
-        let entry = ContentEntry { name: "<script>\"a'b & c?#".into(), cid: CID.parse().expect("a CID"), size: 1_500 };
+        let entry = ContentEntry {
+            name: "<script>\"a'b & c?#".into(),
+            raw_name: None,
+            cid: CID.parse().expect("a CID"),
+            size: 1_500,
+        };
         let json = Cid(cid::Cid::new_v1(dag::links::DAG_JSON, *entry.cid.hash()));
 
         let pieces = listing(&ask, entry.cid, stream::iter([Ok(vec![entry.clone()]), Ok(vec![entry])]).boxed());

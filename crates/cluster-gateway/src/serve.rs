@@ -280,7 +280,7 @@ impl Serving<'_> {
     }
 
     /// Symbolic links are not followed: the response contains the target.
-    fn symlink(&self, target: String) -> Answer {
+    fn symlink(&self, target: Bytes) -> Answer {
         let etag = format!("\"{}\"", self.found.cid);
         if let Some(answer) = self.unchanged(&etag, IMMUTABLE) {
             return answer;

@@ -8,6 +8,9 @@ use cluster_types::Cid;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tar::EntryType;
@@ -26,6 +29,9 @@ const FIRST_BYTES: usize = 64 << 10;
 
 /// How many symbolic links are remembered. After more of them, names with slashes are refused.
 const LINKS_MAX: usize = 10_000;
+
+/// The longest target of a symbolic link that fits into a header.
+const TARGET_IN_HEADER: usize = 100;
 
 /// The least that a link in a block takes, in addition to its name and its CID.
 const LINK_BYTES: usize = 6;
@@ -77,7 +83,8 @@ impl Limits {
 pub async fn pack(content: &Arc<dyn Content>, name: String, root: Cid, limits: Limits) -> Result<Packed, PackError> {
     let content = content.for_all_of(root).unwrap_or_else(|| Arc::clone(content));
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let packing = Packing { content, limits, top: Some((name, root)), open: Vec::new(), links: HashSet::new(), now };
+    let packing =
+        Packing { content, limits, top: Some((name.into(), root)), open: Vec::new(), links: HashSet::new(), now };
     let entries = stream::try_unfold(packing, |mut packing| async move {
         let entry = packing.next().await?;
         Ok::<_, PackError>(entry.map(|entry| (entry, packing)))
@@ -97,32 +104,42 @@ struct Packing {
     content: Arc<dyn Content>,
     limits: Limits,
     /// The name and the CID of the first entry, until that is packed.
-    top: Option<(String, Cid)>,
+    top: Option<(Vec<u8>, Cid)>,
     /// The directories that are being packed, the innermost last.
     open: Vec<Directory>,
     /// The paths of the symbolic links so far.
-    links: HashSet<String>,
+    links: HashSet<Vec<u8>>,
     /// The time of entries that have none, in seconds since 1970. As in Kubo, this is the time of the request.
     now: u64,
 }
 
 /// Returns the path of an entry. A name can contain slashes and dots, but `None` if it leaves the top directory.
-fn joined(directory: &str, name: &str) -> Option<String> {
-    let mut segments: Vec<&str> = directory.split('/').collect();
-    for segment in name.split('/') {
+fn joined(directory: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+    let mut segments: Vec<&[u8]> = segments_of(directory).collect();
+    for segment in segments_of(name) {
         match segment {
-            "" | "." => {}
-            ".." if segments.len() == 1 => return None,
-            ".." => drop(segments.pop()),
+            b"" | b"." => {}
+            b".." if segments.len() == 1 => return None,
+            b".." => drop(segments.pop()),
             segment => segments.push(segment),
         }
     }
-    Some(segments.join("/")).filter(|path| segments.len() > 1 && path != directory && !path.contains('\0'))
+    Some(segments.join(&b'/')).filter(|path| segments.len() > 1 && path != directory && !path.contains(&0))
+}
+
+/// Paths are bytes, because names in a DAG need not be UTF-8.
+fn segments_of(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/')
+}
+
+/// A path for an error.
+fn text(path: &[u8]) -> String {
+    String::from_utf8_lossy(path).into_owned()
 }
 
 /// A directory that is being packed.
 struct Directory {
-    path: String,
+    path: Vec<u8>,
     pages: PageStream<ContentEntry, ConnectorError>,
     /// The rest of the latest page.
     entries: std::vec::IntoIter<ContentEntry>,
@@ -138,12 +155,12 @@ impl Packing {
         }
         while let Some(mut directory) = self.open.pop() {
             if let Some(entry) = directory.entries.next() {
-                let path = self.path_of(&directory.path, &entry.name)?;
+                let path = self.path_of(&directory.path, &entry)?;
                 self.open.push(directory);
                 return self.entry(path, entry.cid).await.map(Some);
             }
             let page = directory.pages.try_next().await;
-            let Some(page) = page.map_err(|error| PackError::Unreadable(directory.path.clone(), error))? else {
+            let Some(page) = page.map_err(|error| PackError::Unreadable(text(&directory.path), error))? else {
                 continue;
             };
             directory.page_bytes = self.check_page(&directory.path, &page)?;
@@ -155,35 +172,41 @@ impl Packing {
 
     /// Checks all names of a page at once, so that an invalid one is more likely to get a status. Returns the size of its
     /// links.
-    fn check_page(&self, directory: &str, page: &[ContentEntry]) -> Result<usize, PackError> {
+    fn check_page(&self, directory: &[u8], page: &[ContentEntry]) -> Result<usize, PackError> {
         let bytes: usize = page.iter().map(|entry| entry.name.len() + entry.cid.encoded_len() + LINK_BYTES).sum();
         if bytes + self.open.iter().map(|outer| outer.page_bytes).sum::<usize>() > self.limits.open_bytes {
             return Err(PackError::TooLarge("too many large directories are nested"));
         }
-        page.iter().try_for_each(|entry| self.path_of(directory, &entry.name).map(drop))?;
+        page.iter().try_for_each(|entry| self.path_of(directory, entry).map(drop))?;
         Ok(bytes)
     }
 
-    fn path_of(&self, directory: &str, name: &str) -> Result<String, PackError> {
+    fn path_of(&self, directory: &[u8], entry: &ContentEntry) -> Result<Vec<u8>, PackError> {
+        let name = &entry.name;
         // A name with slashes can lead through a symbolic link, so it is packed only while all links are known.
         let is_safe = self.links.len() < LINKS_MAX || !name.contains('/');
-        let invalid = || PackError::Invalid(directory.to_owned(), format!("entry {name:?} is not a valid file name"));
-        let path = joined(directory, name).filter(|_| is_safe).ok_or_else(invalid)?;
-        if path.len() - path.find('/').unwrap_or(0) > self.limits.path_bytes {
+        let invalid = || PackError::Invalid(text(directory), format!("entry {name:?} is not a valid file name"));
+        let path = joined(directory, entry.raw_name.as_deref().unwrap_or(name.as_bytes()));
+        let path = path.filter(|_| is_safe).ok_or_else(invalid)?;
+        if path.len() - segments_of(&path).next().map_or(0, <[u8]>::len) > self.limits.path_bytes {
             return Err(PackError::TooLarge("a path is too long"));
         }
         Ok(path)
     }
 
-    async fn entry(&mut self, path: String, cid: Cid) -> Result<Packed, PackError> {
+    async fn entry(&mut self, raw: Vec<u8>, cid: Cid) -> Result<Packed, PackError> {
+        let path = text(&raw);
         // Such an entry would be unpacked wherever the link points to.
-        if path.match_indices('/').any(|(at, _)| self.links.contains(&path[..at])) {
+        if raw.iter().enumerate().any(|(at, byte)| *byte == b'/' && self.links.contains(&raw[..at])) {
             return Err(PackError::Invalid(path, "the entry is below a symbolic link".into()));
         }
         let stat = self.content.stat(&cid).await;
         let ContentStat { kind, mode, mtime } = stat.map_err(|error| PackError::Unreadable(path.clone(), error))?;
         let mtime = mtime.map_or(self.now, |time| u64::try_from(time.unix_secs()).unwrap_or(0));
-        let head = |kind, size, target| head(kind, &path, size, target, (mode, mtime));
+        let head = |kind, size, target| {
+            head(kind, &raw, size, target, (mode, mtime))
+                .map_err(|error| PackError::Invalid(text(&raw), error.to_string()))
+        };
         match kind {
             ContentKind::File(size) if i64::try_from(size).is_ok() => {
                 let head = head(EntryType::Regular, size, None)?;
@@ -200,13 +223,13 @@ impl Packing {
                 }
                 let head = head(EntryType::Directory, 0, None)?;
                 let pages = Arc::clone(&self.content).list(cid);
-                self.open.push(Directory { path, pages, entries: Vec::new().into_iter(), page_bytes: 0 });
+                self.open.push(Directory { path: raw, pages, entries: Vec::new().into_iter(), page_bytes: 0 });
                 Ok(stream::iter([Ok(head)]).boxed())
             }
             ContentKind::Symlink(target) => {
-                let head = head(EntryType::Symlink, 0, Some(&target))?;
+                let head = head(EntryType::Symlink, 0, Some(&target[..]))?;
                 if self.links.len() < LINKS_MAX {
-                    self.links.insert(path);
+                    self.links.insert(raw);
                 }
                 Ok(stream::iter([Ok(head)]).boxed())
             }
@@ -219,11 +242,11 @@ impl Packing {
 /// block.
 fn head(
     kind: EntryType,
-    path: &str,
+    path: &[u8],
     size: u64,
-    target: Option<&str>,
+    target: Option<&[u8]>,
     (mode, mtime): (Option<u32>, u64),
-) -> Result<Bytes, PackError> {
+) -> io::Result<Bytes> {
     let mut builder = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(kind);
@@ -231,11 +254,21 @@ fn head(
     header.set_mode(mode.map_or(if kind == EntryType::Directory { 0o755 } else { 0o644 }, |mode| mode & 0o1777));
     header.set_mtime(mtime);
     header.set_size(size);
-    let written = match target {
-        Some(target) => builder.append_link(&mut header, path, target),
-        None => builder.append_data(&mut header, path, std::io::empty()),
-    };
-    written.map_err(|error| PackError::Invalid(path.to_owned(), error.to_string()))?;
+    // `Builder::append_link` would remove the dots and double slashes of a target.
+    if let Some(target) = target {
+        if target.contains(&0) {
+            return Err(io::Error::other("the target of the symbolic link contains a null byte"));
+        }
+        header.set_link_name_literal(&target[..target.len().min(TARGET_IN_HEADER)])?;
+        if target.len() > TARGET_IN_HEADER {
+            let mut long = tar::Header::new_gnu();
+            long.set_entry_type(EntryType::GNULongLink);
+            long.set_mode(0o644);
+            long.set_size(target.len() as u64 + 1);
+            builder.append_data(&mut long, "@LongLink", &[target, &[0]].concat()[..])?;
+        }
+    }
+    builder.append_data(&mut header, OsStr::from_bytes(path), io::empty())?;
     Ok(std::mem::take(builder.get_mut()).into())
 }
 
@@ -292,7 +325,12 @@ mod tests {
 
         fn list(self: Arc<Self>, directory: Cid) -> PageStream<ContentEntry, ConnectorError> {
             let Node::Directory(entries) = self.at(&directory) else { panic!("not a directory") };
-            let page = entries.iter().map(|(name, at)| ContentEntry { name: (*name).into(), cid: cid(*at), size: 0 });
+            let page = entries.iter().map(|(name, at)| ContentEntry {
+                name: (*name).into(),
+                raw_name: None,
+                cid: cid(*at),
+                size: 0,
+            });
             stream::iter([Ok(page.collect())]).boxed()
         }
 
@@ -341,7 +379,21 @@ mod tests {
     }
 
     #[test]
+    fn names_and_targets_keep_their_bytes() {
+        let long = [b"a//./".repeat(30), vec![0xe9]].concat();
+        for (path, target) in [(&b"top/caf\xe9"[..], &b"a//b/./c/"[..]), (&[b"top/", &[0xe9; 120][..]].concat(), &long)]
+        {
+            let bytes = head(EntryType::Symlink, path, 0, Some(target), (None, 0)).expect("a header");
+            let mut archive = tar::Archive::new(&bytes[..]);
+            let entry = archive.entries().expect("a tar file").next().expect("an entry").expect("valid");
+            assert_eq!((&*entry.path_bytes(), entry.link_name_bytes().as_deref()), (path, Some(target)));
+        }
+    }
+
+    #[test]
     fn entries_stay_below_the_top_directory() {
+        let joined =
+            |directory: &str, name: &str| joined(directory.as_bytes(), name.as_bytes()).map(|path| text(&path));
         assert_eq!(joined("top/a", "b/c").as_deref(), Some("top/a/b/c"));
         assert_eq!(joined("top/a", "../b").as_deref(), Some("top/b"));
         assert_eq!(joined("top", "/etc/x").as_deref(), Some("top/etc/x"));

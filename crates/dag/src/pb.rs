@@ -252,6 +252,11 @@ pub(crate) fn link_named(block: &[u8], wanted: &str) -> Option<Cid> {
     Some(link(found, &mut |cid| Target::read(cid).map(|target| target.cid())).ok()?.cid)
 }
 
+/// The names of the links of a valid node, as they are stored.
+pub(crate) fn raw_names(block: &[u8]) -> impl Iterator<Item = &[u8]> {
+    values(block, 2).map(|link| values(link, 2).last().unwrap_or_default())
+}
+
 /// The bytes of the fields with this number, up to the first invalid field.
 fn values(bytes: &[u8], wanted: u64) -> impl Iterator<Item = &[u8]> {
     let mut fields = Fields { bytes };

@@ -69,7 +69,7 @@ pub enum Content {
     /// A directory. Its entries are in this block or, if it is large, also below it.
     Directory,
     /// A symbolic link, with its target.
-    Symlink(String),
+    Symlink(Bytes),
     /// Data that is not part of a file system.
     Data,
 }
@@ -96,7 +96,7 @@ pub fn describe(cid: &Cid, block: &Bytes) -> Result<(Content, Attributes), ReadE
     let content = match unixfs.kind {
         Kind::Raw | Kind::File => Content::File { size: size_of(&unixfs) },
         Kind::Directory | Kind::Shard => Content::Directory,
-        Kind::Symlink => Content::Symlink(String::from_utf8_lossy(&unixfs.data).into_owned()),
+        Kind::Symlink => Content::Symlink(unixfs.data),
     };
     Ok((content, unixfs.attributes))
 }
@@ -229,6 +229,8 @@ impl Resolve {
 pub struct ListedEntry {
     /// Its name.
     pub name: String,
+    /// The stored name, if it is not UTF-8. Then `name` has replacement characters.
+    pub raw_name: Option<Vec<u8>>,
     /// Its CID.
     pub cid: Cid,
     /// The size of all its blocks together, in bytes.
@@ -280,22 +282,24 @@ impl List {
     pub(crate) fn step(&mut self, block: &Bytes) -> Result<Vec<ListedEntry>, ReadError> {
         let Some((cid, depth)) = self.waiting.pop() else { return Ok(Vec::new()) };
         let (node, unixfs) = open(&cid, block).map_err(|_| ReadError::NotADirectory(cid))?;
-        let entry = |name: &str, link: &crate::pb::Link| ListedEntry {
+        let entry = |name: &str, link: &crate::pb::Link, raw: &[u8]| ListedEntry {
             name: name.to_owned(),
+            raw_name: (raw != name.as_bytes()).then(|| raw.to_vec()),
             cid: link.cid,
             tsize: link.tsize,
         };
+        let links = node.links.iter().zip(crate::pb::raw_names(block));
         match unixfs.kind {
-            Kind::Directory => Ok(node.links.iter().map(|link| entry(&link.name, link)).collect()),
+            Kind::Directory => Ok(links.map(|(link, raw)| entry(&link.name, link, raw)).collect()),
             Kind::Shard if depth > DEPTH_MAX => Err(ReadError::TooDeep(cid)),
             Kind::Shard => {
                 let prefix = Width::of(&unixfs).ok_or(ReadError::NotUnixFs(cid))?.prefix_len();
                 let mut entries = Vec::new();
                 let mut below = Vec::new();
-                for link in &node.links {
+                for (link, raw) in links {
                     match link.name.get(prefix..) {
                         Some("") => below.push((link.cid, depth + 1)),
-                        Some(name) => entries.push(entry(name, link)),
+                        Some(name) => entries.push(entry(name, link, raw.get(prefix..).unwrap_or_default())),
                         None => return Err(ReadError::NotUnixFs(cid)),
                     }
                 }

@@ -33,7 +33,7 @@ pub(super) async fn cat(node: &Node, request: &ProxyRequest) -> Result<Answer, R
         let (size, target) = match node.kind(&cid).await? {
             ContentKind::File(size) => (size, None),
             // As in Kubo: the content of a symbolic link is its target.
-            ContentKind::Symlink(target) => (target.len() as u64, Some(Bytes::from(target))),
+            ContentKind::Symlink(target) => (target.len() as u64, Some(target)),
             ContentKind::Directory => return Err(Refused::failed("this dag node is a directory")),
             ContentKind::Data => return Err(Refused::failed(format!("{cid} is not a file"))),
         };
@@ -141,7 +141,8 @@ async fn links(node: &Node, cid: Cid, look: Look) -> Result<Links, Refused> {
             }
             _ => pb::Node::default(),
         };
-        let entry = |link: pb::Link| ContentEntry { name: link.name, cid: Cid(link.cid), size: link.tsize };
+        let entry =
+            |link: pb::Link| ContentEntry { name: link.name, raw_name: None, cid: Cid(link.cid), size: link.tsize };
         let parts = looked_up(Arc::clone(node), parts.links.into_iter().map(entry).collect(), look).await;
         return Ok(stream::iter([Ok(parts.map_err(Refused::failed)?)]).boxed());
     }
@@ -155,7 +156,7 @@ async fn looked_up(node: Node, entries: Vec<ContentEntry>, look: Look) -> Result
 }
 
 async fn link(node: &Node, entry: ContentEntry, look: Look) -> Result<Link, String> {
-    let ContentEntry { name, cid, size } = entry;
+    let ContentEntry { name, cid, size, .. } = entry;
     let stat = match (look.resolves, cid.codec()) {
         (false, _) => None,
         (true, dag::RAW) => Some(ContentStat { kind: ContentKind::File(size), mode: None, mtime: None }),
@@ -169,7 +170,9 @@ async fn link(node: &Node, entry: ContentEntry, look: Look) -> Result<Link, Stri
         None => (UNKNOWN, 0, String::new()),
         Some(ContentKind::File(size)) => (FILE, size, String::new()),
         Some(ContentKind::Directory) => (DIRECTORY, 0, String::new()),
-        Some(ContentKind::Symlink(target)) => (SYMLINK, target.len() as u64, target),
+        Some(ContentKind::Symlink(target)) => {
+            (SYMLINK, target.len() as u64, String::from_utf8_lossy(&target).into_owned())
+        }
         Some(ContentKind::Data) => (UNKNOWN, size, String::new()),
     };
     Ok(Link { name, cid: look.cids.text(cid), size, kind, target, mode, mtime })

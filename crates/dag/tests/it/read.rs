@@ -174,7 +174,8 @@ fn a_directory_with_a_non_utf8_name_is_read() {
 
     assert_eq!(links_of(&root, &block), Ok(vec![target]));
     let entries = list(root, &HashMap::from([(root, block)]));
-    assert_eq!(entries, [ListedEntry { name: "caf\u{fffd}.txt".into(), cid: target, tsize: 6 }]);
+    let raw_name = Some(b"caf\xe9.txt".to_vec());
+    assert_eq!(entries, [ListedEntry { name: "caf\u{fffd}.txt".into(), raw_name, cid: target, tsize: 6 }]);
 }
 
 proptest! {

@@ -76,7 +76,7 @@ pub(super) async fn list(api: &RestApi, path: &str, request: &ApiRequest) -> Res
         let entries = Arc::clone(&reader).list(cid).map_ok(|page| stream::iter(page).map(Ok)).try_flatten();
         entries.map_ok(move |entry| describe(Arc::clone(&reader), entry)).try_buffered(ENTRIES_AT_ONCE).boxed()
     } else {
-        stream::iter([Ok(Line::new(ContentEntry { name, cid, size: 0 }, &kind))]).boxed()
+        stream::iter([Ok(Line::new(ContentEntry { name, raw_name: None, cid, size: 0 }, &kind))]).boxed()
     };
     let mut pages = lines.ready_chunks(PAGE_MAX).map(Result::<Vec<Line>, ConnectorError>::from_iter).fuse();
     let first = match pages.next().await {
@@ -210,7 +210,7 @@ struct Line {
 }
 
 impl Line {
-    fn new(ContentEntry { name, cid, size }: ContentEntry, kind: &ContentKind) -> Self {
+    fn new(ContentEntry { name, cid, size, .. }: ContentEntry, kind: &ContentKind) -> Self {
         Self { name, cid, r#type: type_name(kind), size: if let ContentKind::File(size) = kind { *size } else { size } }
     }
 }

@@ -63,7 +63,12 @@ impl Content for BlockReader {
     }
 
     fn list(self: Arc<Self>, directory: Cid) -> PageStream<ContentEntry, ConnectorError> {
-        let entry = |entry: ListedEntry| ContentEntry { name: entry.name, cid: Cid(entry.cid), size: entry.tsize };
+        let entry = |entry: ListedEntry| ContentEntry {
+            name: entry.name,
+            raw_name: entry.raw_name,
+            cid: Cid(entry.cid),
+            size: entry.tsize,
+        };
         let pages = stream::try_unfold((self, List::new(*directory)), move |(this, mut list)| async move {
             while let Some(cid) = list.need() {
                 let entries = list.supply(&this.blocks.get(Cid(cid)).await?).map_err(unreadable)?;
