@@ -60,14 +60,12 @@ impl Census {
         let versions = in_time(&*self.clock, timeout, self.versions(&rpc, peer, &cids)).await;
         let Some(Ok(mut versions)) = versions else { return Err(CopyState::Silent) };
         let mut details = None;
+        // Only the details show the version at a peer that cannot name it. If it refuses them, its word does not count.
         if question == Question::Details || !versions.iter().all(|versions| versions.are_known()) {
             let limit = (question == Question::Details).then_some(CALL_TIMEOUT);
-            match in_time(&*self.clock, limit, self.details(&rpc, peer, &cids)).await.ok_or(CopyState::Silent)? {
-                Ok(infos) => details = Some(self.read_details(peer, infos, &mut versions)),
-                // An earlier version answers the other questions of any peer.
-                Err(CopyState::Refuses) if question != Question::Details => {}
-                Err(state) => return Err(state),
-            }
+            let infos =
+                in_time(&*self.clock, limit, self.details(&rpc, peer, &cids)).await.ok_or(CopyState::Silent)??;
+            details = Some(self.read_details(peer, infos, &mut versions));
         }
         let mut copies = match (question, details) {
             (Question::Confirm(occasion), _) => self.confirmations(peer, cids, &versions, occasion).await?,
