@@ -228,9 +228,10 @@ pub fn entries_of(path: &Path, take: Take) -> Result<Vec<Entry>, ClientError> {
         path.to_owned()
     };
     // Such as `/dev/stdin`, or what a shell passes for `<(command)`. Nobody means the link.
-    if real.is_symlink()
-        && (real.starts_with("/dev/fd") || real.starts_with("/proc") || real == Path::new("/dev/stdin"))
-    {
+    let folder =
+        std::path::absolute(&real).ok().and_then(|link| link.parent()?.canonicalize().ok()).unwrap_or_default();
+    let is_stdin = folder == Path::new("/dev") && real.ends_with("stdin");
+    if real.is_symlink() && (is_stdin || folder.starts_with("/proc")) {
         let advice = "send its data to standard input, and add `-`";
         return Err(ClientError::Local(format!("{} is only a link to an open file: {advice}", path.display())));
     }
@@ -327,7 +328,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn the_link_to_an_open_file_is_not_taken_for_its_content() {
-        for path in ["/dev/stdin", "/dev/fd/1", "/proc/self/fd/1"] {
+        for path in ["/dev/stdin", "/dev/../dev/stdin", "/dev/fd/1", "/proc/self/fd/1"] {
             let error = entries_of(Path::new(path), Take { recursive: false, hidden: false }).expect_err(path);
             assert!(error.to_string().ends_with("add `-`"), "{error}");
         }
