@@ -140,15 +140,13 @@ struct Rows {
 }
 
 impl Rows {
-    fn row(&mut self, ContentEntry { name, cid, size, .. }: &ContentEntry) -> String {
+    fn row(&mut self, ContentEntry { name, cid, size, raw_name }: &ContentEntry) -> String {
         (self.count, self.bytes) = (self.count + 1, self.bytes.saturating_add(*size));
         let href = format!("{}{}", self.here, component_escaped(name));
         let link = cid_link(&self.site, cid, name);
-        format!(
-            "<tr><td><a href=\"{href}\">{}</a></td><td>{link}</td><td class=\"s\">{}</td></tr>\n",
-            visible(name),
-            human(*size)
-        )
+        // No path leads to a name that is not UTF-8.
+        let name = if raw_name.is_some() { visible(name) } else { format!("<a href=\"{href}\">{}</a>", visible(name)) };
+        format!("<tr><td>{name}</td><td>{link}</td><td class=\"s\">{}</td></tr>\n", human(*size))
     }
 
     fn end(&self) -> String {

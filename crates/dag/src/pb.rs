@@ -246,10 +246,14 @@ pub(crate) fn data_of(block: &Bytes) -> Result<Bytes, NotDagPb> {
 
 /// Returns the CID that [`Node::decode_for_reading`] gives the first link with this name, without decoding the others.
 pub(crate) fn link_named(block: &[u8], wanted: &str) -> Option<Cid> {
-    let is_lossy = wanted.contains(char::REPLACEMENT_CHARACTER);
-    let is_wanted = |name: &[u8]| name == wanted.as_bytes() || (is_lossy && String::from_utf8_lossy(name) == wanted);
-    let found = values(block, 2).find(|link| values(link, 2).last().is_some_and(is_wanted))?;
+    let found = values(block, 2).find(|link| values(link, 2).last() == Some(wanted.as_bytes()))?;
     Some(link(found, &mut |cid| Target::read(cid).map(|target| target.cid())).ok()?.cid)
+}
+
+/// Whether all names in a node are UTF-8. Otherwise decoding and encoding it would rename entries.
+#[must_use]
+pub fn has_utf8_names(block: &[u8]) -> bool {
+    raw_names(block).all(|name| str::from_utf8(name).is_ok())
 }
 
 /// The names of the links of a valid node, as they are stored.

@@ -44,7 +44,7 @@ pub enum TreeError {
     #[error("two names in the large directory {0:?} have the same 64-bit hash: rename one of them")]
     SameHash(String),
     /// A node of a large directory is invalid.
-    #[error("a node of a large directory is malformed")]
+    #[error("a node of a large directory is malformed, or has a name that is not UTF-8")]
     Malformed,
     /// Entries that were moved out of memory cannot be read.
     #[error("the entries of a large directory cannot be read back: {0}")]

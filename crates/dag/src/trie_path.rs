@@ -101,7 +101,7 @@ fn entry_of(link: &Link) -> Entry {
 
 /// The links of a node, each of which begins with a valid prefix.
 fn decoded(block: &Bytes) -> Option<(Vec<Link>, Width, Attributes)> {
-    let node = Node::decode(block).ok()?;
+    let node = Node::decode(block).ok().filter(|_| crate::pb::has_utf8_names(block))?;
     let unixfs = UnixFs::decode(&node.data).ok().filter(|unixfs| unixfs.kind == Kind::Shard)?;
     let width = Width::of(&unixfs)?;
     node.links.iter().all(|link| width.place_of(link).is_some()).then_some((node.links, width, unixfs.attributes))

@@ -252,6 +252,10 @@ impl ApiHandler {
     }
 
     async fn route(&self, path: &str, request: Request<RequestBody>, user: Option<User>) -> Answer {
+        if percent_decode_str(request.uri().path()).decode_utf8().is_err() {
+            let text = "the path is not UTF-8: use the CID that the list of its directory shows";
+            return self.with_headers(self.routes.refusal(StatusCode::BAD_REQUEST, text));
+        }
         if let Some(elsewhere) = redirect(request.method(), request.uri(), path) {
             return elsewhere;
         }

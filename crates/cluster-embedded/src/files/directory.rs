@@ -37,9 +37,10 @@ impl Directory {
         let mut directory = Self { attributes, ..Self::new(naming_of(&cid)) };
         let mut pages = Arc::new(EmbeddedContent::new(Arc::clone(node))).list(cid);
         while let Some(page) = pages.try_next().await? {
-            if directory.entries.len() > ENTRIES_MAX || page.iter().any(|entry| entry.name.contains('/')) {
+            let has_odd_name = page.iter().any(|entry| entry.name.contains('/') || entry.raw_name.is_some());
+            if directory.entries.len() > ENTRIES_MAX || has_odd_name {
                 let text = format!(
-                    "cannot change {cid}: it has more than {ENTRIES_MAX} entries, or one with a slash in its name"
+                    "cannot change {cid}: it has more than {ENTRIES_MAX} entries, or one whose name has a slash or is not UTF-8"
                 );
                 return Err(invalid(text));
             }

@@ -242,6 +242,7 @@ impl Node {
                 },
                 pb::UnixFs { file_size: Some(size), block_sizes: vec![size], ..pb::UnixFs::new(pb::Kind::File) },
             ),
+            _ if !pb::has_utf8_names(&block) => return Err(invalid("it has an entry whose name is not UTF-8")),
             _ => decoded(&block)?,
         };
         unixfs.attributes = with_attributes(unixfs.attributes, attributes);

@@ -173,10 +173,10 @@ fn file_name(disposition: &str, is_from_go: bool) -> Result<Option<String>, Utf8
         let (charset, rest) = text.split_once('\'')?;
         let (_language, name) = rest.split_once('\'')?;
         let is_known = ["utf-8", "us-ascii"].iter().any(|known| charset.eq_ignore_ascii_case(known));
-        is_known.then(|| percent_encoding::percent_decode_str(name).decode_utf8_lossy().into_owned())
+        is_known.then(|| percent_encoding::percent_decode_str(name).decode_utf8().map(String::from))
     });
     match extended {
-        Some(name) => Ok(Some(name)),
+        Some(name) => name.map(Some),
         None if is_from_go => parameter(disposition, "filename").map(|name| unescape(&name)).transpose(),
         None => Ok(parameter(disposition, "filename").map(|name| as_written(&name))),
     }
@@ -285,6 +285,7 @@ mod tests {
         assert_eq!(with("; filename*=utf-8''na%C3%AFve"), "na\u{ef}ve");
         assert_eq!(with("; filename*=utf-8''c++.css"), "c++.css");
         assert_eq!(with("; filename*=latin-9''na%EFve"), "=?utf-8?B?bmHDr3Zl?=");
+        assert!(file_name("form-data; filename*=UTF-8''M%FCller", false).is_err());
         assert_eq!(with(""), "=?utf-8?B?bmHDr3Zl?=");
     }
 

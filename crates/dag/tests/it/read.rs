@@ -173,6 +173,8 @@ fn a_directory_with_a_non_utf8_name_is_read() {
     let root = naming.cid(dag::DAG_PB, &block);
 
     assert_eq!(links_of(&root, &block), Ok(vec![target]));
+    let mut resolve = Resolve::new(root, "caf\u{fffd}.txt");
+    assert!(resolve.supply(&block).is_err(), "other names are listed alike");
     let entries = list(root, &HashMap::from([(root, block)]));
     let raw_name = Some(b"caf\xe9.txt".to_vec());
     assert_eq!(entries, [ListedEntry { name: "caf\u{fffd}.txt".into(), raw_name, cid: target, tsize: 6 }]);
