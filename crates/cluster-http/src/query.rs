@@ -11,6 +11,12 @@ pub fn parse(query: &str) -> Pairs {
     cluster_types::pin_query::parse_query(query)
 }
 
+/// Whether [`parse`] keeps the bytes of all values with this name. Otherwise it can make two paths the same.
+pub fn is_utf8(query: &str, name: &str) -> bool {
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.all(|(key, value)| key != name || percent_decode_str(value).decode_utf8().is_ok())
+}
+
 /// Returns the first value with this name, or an empty text.
 pub fn first<'a>(pairs: &'a Pairs, name: &str) -> &'a str {
     pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
@@ -51,6 +57,12 @@ impl DryRun {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_value_of_a_name_must_be_utf8() {
+        let queries = ["arg=M%C3%BCller&name=%FC", "arg=a&arg=M%FCller"];
+        assert_eq!(queries.map(|query| is_utf8(query, "arg")), [true, false]);
+    }
 
     #[test]
     fn a_dry_run_is_off_only_if_nothing_in_the_query_could_mean_one() {

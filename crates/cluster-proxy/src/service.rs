@@ -325,6 +325,10 @@ impl Proxy {
         mut request: ProxyRequest,
         answer: impl FnOnce(ProxyRequest) -> F,
     ) -> Answer {
+        if !query::is_utf8(request.parts.uri.query().unwrap_or(""), "arg") {
+            let text = "an argument is not UTF-8: choose another name, or use the CID that `ls` shows";
+            return request.error(StatusCode::BAD_REQUEST, text);
+        }
         let read = options::review(command, &request.query)
             .and_then(|warnings| Ok((warnings, options::timeout(&request.query)?)));
         let (warnings, timeout) = match read {

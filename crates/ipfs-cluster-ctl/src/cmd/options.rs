@@ -79,7 +79,9 @@ pub(super) fn metadata(pairs: &[String]) -> Result<Option<BTreeMap<String, Strin
 pub(super) fn path(text: &str) -> Result<String, Failure> {
     let path = match text.split_once("://") {
         Some((namespace @ ("ipfs" | "ipns"), rest)) => {
-            format!("/{namespace}/{}", percent_decode_str(rest).decode_utf8_lossy()).parse()
+            let rest = percent_decode_str(rest).decode_utf8();
+            let rest = rest.map_err(|_| Failure::local("", "the path is not UTF-8: use the CID that `ls` shows"))?;
+            format!("/{namespace}/{rest}").parse()
         }
         _ => IpfsPath::parse_lenient(text),
     };
