@@ -5,6 +5,7 @@
 //! follow/HASH/on/PEER            a client of this peer has asked to follow the name: the origin of its version. It can
 //!                                also be stored without the peer
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
+//! follow/HASH/began              when a client has followed it while it had no versions, in Unix seconds
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
@@ -77,6 +78,20 @@ impl Following {
         self.starts().flat_map(|(_, on)| origins(on)).all(|on| seen.iter().any(|seen| seen.is_same_or_after(&on)))
     }
 
+    /// When the numbers of its versions began again. Versions from before rank below all others, whatever their
+    /// numbers: an old export can bring them back.
+    #[must_use]
+    pub fn began(&self) -> Timestamp {
+        let secs = self.records.get(&self.key("began")).and_then(|secs| str::from_utf8(secs).ok()?.parse().ok());
+        secs.map_or(Timestamp::ZERO, |secs| Timestamp::from_unix(secs, 0))
+    }
+
+    /// The edits before a client sets a version of a name that has none.
+    #[must_use]
+    pub fn begin(&self, now: Timestamp) -> Vec<Edit> {
+        vec![Edit::Record(self.key("began"), Some(now.unix_secs().to_string().into()))]
+    }
+
     /// Whether the path stands for its versions alone. Without any, its unpin must not remove the pin of somebody else.
     #[must_use]
     pub fn is_only_followed(&self) -> bool {
@@ -145,8 +160,10 @@ impl Following {
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
-        let keys =
-            self.starts().map(|(key, _)| key.clone()).chain(["plain", "terms", "adopted"].map(|key| self.key(key)));
+        let keys = self
+            .starts()
+            .map(|(key, _)| key.clone())
+            .chain(["began", "plain", "terms", "adopted"].map(|key| self.key(key)));
         let removed = keys.map(|key| Edit::Record(key, None));
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).collect()
     }

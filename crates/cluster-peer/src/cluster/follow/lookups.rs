@@ -110,8 +110,10 @@ impl MainCluster {
         if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
-        let next = self.version_after(Some(*followed), followed.keep);
-        let mut pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
+        let next = self.version_after(&versions, followed.keep);
+        // The clock of this peer can be behind that of the peer at which the name was followed.
+        let now = self.parts.clock.now().wall.max(self.following(path)?.began());
+        let mut pin = follow::next_version(template, cid, path, next, now);
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);
         let version = Version::of(&pin, &next);

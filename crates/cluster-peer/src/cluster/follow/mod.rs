@@ -43,8 +43,11 @@ impl MainCluster {
         }
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
-        let latest = self.followed.versions(&path)?.first().map(|(_, latest)| *latest);
-        self.version_after(latest, asked.keep).set(&mut pin.options, &path);
+        let versions = self.followed.versions(&path)?;
+        if versions.is_empty() {
+            self.log_records(self.following(&path)?.begin(self.parts.clock.now().wall)).await?;
+        }
+        self.version_after(&versions, asked.keep).set(&mut pin.options, &path);
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
@@ -204,9 +207,9 @@ impl MainCluster {
         Ok(())
     }
 
-    /// The entry of the version after this one.
-    fn version_after(&self, latest: Option<Followed>, keep: u32) -> Followed {
-        let version = latest.map_or(0, |latest| latest.version).saturating_add(1);
+    /// The entry of the version after these.
+    fn version_after(&self, versions: &[(Pin, Followed)], keep: u32) -> Followed {
+        let version = versions.iter().map(|(_, followed)| followed.version).max().unwrap_or(0).saturating_add(1);
         Followed { keep, version, by: Some(self.parts.rpc.me()) }
     }
 }

@@ -235,6 +235,27 @@ fn a_version_that_was_removed_by_its_cid_stays_when_an_import_brings_it_back() {
 }
 
 #[test]
+fn an_imported_version_of_an_earlier_following_replaces_no_current_one() {
+    let cluster = following();
+    point(&cluster, &[0], 2);
+    assert_eq!(pinned(&cluster), [2]);
+    let exported = cluster.ask(0, |c| async move { c.requests(cid(2)).await }).expect("read");
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    point(&cluster, &[0], 3);
+    let mut options = PinOptions::default();
+    Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    cluster.peers[0].daemon.world().paths.clear();
+
+    let consensus = cluster.peers[0].consensus();
+    let owner = Owner::followed(PATH);
+    let edit = Edit::Request(owner.clone(), exported.of(&owner).expect("a version"));
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+
+    assert_eq!(pinned(&cluster), [3]);
+}
+
+#[test]
 fn removing_a_name_without_versions_leaves_the_content_of_others() {
     const OTHER: &str = "/ipns/Example.test";
     let cluster = following();
