@@ -325,7 +325,7 @@ impl Proxy {
         mut request: ProxyRequest,
         answer: impl FnOnce(ProxyRequest) -> F,
     ) -> Answer {
-        if !query::is_utf8(request.parts.uri.query().unwrap_or(""), "arg") {
+        if !["arg", "to-files"].iter().all(|name| query::is_utf8(request.parts.uri.query().unwrap_or(""), name)) {
             let text = "an argument is not UTF-8: choose another name, or use the CID that `ls` shows";
             return request.error(StatusCode::BAD_REQUEST, text);
         }
