@@ -4,7 +4,6 @@
 use cluster_component::component::StateRead;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::follow;
-use cluster_core::pinset::following::Following;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Pin};
 use futures::StreamExt;
@@ -93,10 +92,9 @@ impl FollowedNames {
         if versions.is_empty() {
             names.remove(path);
         }
-        let began = Following::read(path, |prefix| self.state.records(prefix))?.began();
         // Of two versions that were made at once, a client's is the later one: it has the new options. A lookup's is an update.
         versions.sort_by_key(|(pin, followed)| {
-            Reverse((pin.timestamp >= began, followed.version, pin.options.pin_update.is_none(), pin.timestamp))
+            Reverse((followed.version, pin.options.pin_update.is_none(), pin.timestamp))
         });
         Ok(versions)
     }

@@ -55,17 +55,20 @@ pub struct Standing {
     pub copies: Copies,
     /// The peer that has made it.
     pub by: Option<PeerId>,
+    /// When it was made. `None` if the name has just resolved to it.
+    pub made: Option<Timestamp>,
     /// See [`replaced_only_by`].
     pub replaced_only_by: Option<PeerId>,
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
-/// ones are complete.
+/// ones are complete. One that was made before it is not later, whatever its number.
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
-        let later = versions[..at].iter().filter(counts);
+        let is_later = |other: &&Standing| other.made.is_none() || other.made >= version.made;
+        let later = versions[..at].iter().filter(counts).filter(is_later);
         let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
         let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
         complete >= keep.max(1) || is_given_up
@@ -171,7 +174,12 @@ mod tests {
     fn of_one_peer(versions: &[Copies], keep: usize) -> Vec<bool> {
         let by = Some(PeerId::random());
         superseded(
-            &Vec::from_iter(versions.iter().map(|copies| Standing { copies: *copies, by, replaced_only_by: by })),
+            &Vec::from_iter(versions.iter().map(|copies| Standing {
+                copies: *copies,
+                by,
+                made: None,
+                replaced_only_by: by,
+            })),
             keep,
         )
     }
@@ -179,8 +187,15 @@ mod tests {
     #[test]
     fn the_versions_of_other_peers_replace_only_an_old_one() {
         let [one, other] = [(); 2].map(|()| Some(PeerId::random()));
-        let young = |by| Standing { copies: Complete, by, replaced_only_by: by };
-        let old = Standing { replaced_only_by: None, ..young(one) };
+        let made = |secs| Standing {
+            copies: Complete,
+            by: one,
+            made: Some(Timestamp::from_unix(secs, 0)),
+            replaced_only_by: None,
+        };
+        assert_eq!(superseded(&[Standing { made: None, ..made(0) }, made(1), made(2)], 2), [false; 3]);
+        let young = |by| Standing { copies: Complete, by, made: None, replaced_only_by: by };
+        let old = Standing { made: None, replaced_only_by: None, ..young(one) };
 
         assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);
         assert_eq!(superseded(&[young(other), Standing { copies: Unfetched, ..young(one) }], 1), [false, false]);

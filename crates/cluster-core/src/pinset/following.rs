@@ -5,7 +5,7 @@
 //! follow/HASH/on/PEER            a client of this peer has asked to follow the name: the origin of its version. It can
 //!                                also be stored without the peer
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
-//! follow/HASH/began              when a client has followed it while it had no versions, in Unix seconds
+//! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
@@ -78,18 +78,10 @@ impl Following {
         self.starts().flat_map(|(_, on)| origins(on)).all(|on| seen.iter().any(|seen| seen.is_same_or_after(&on)))
     }
 
-    /// When the numbers of its versions began again. Versions from before rank below all others, whatever their
-    /// numbers: an old export can bring them back.
+    /// The number of the version after these. None is used twice, because an old export can bring a version back.
     #[must_use]
-    pub fn began(&self) -> Timestamp {
-        let secs = self.records.get(&self.key("began")).and_then(|secs| str::from_utf8(secs).ok()?.parse().ok());
-        secs.map_or(Timestamp::ZERO, |secs| Timestamp::from_unix(secs, 0))
-    }
-
-    /// The edits before a client sets a version of a name that has none.
-    #[must_use]
-    pub fn begin(&self, now: Timestamp) -> Vec<Edit> {
-        vec![Edit::Record(self.key("began"), Some(now.unix_secs().to_string().into()))]
+    pub fn next_number(&self, versions: &[Version]) -> u64 {
+        versions.iter().map(|version| version.number).fold(self.last_removed(), u64::max).saturating_add(1)
     }
 
     /// Whether the path stands for its versions alone. Without any, its unpin must not remove the pin of somebody else.
@@ -160,12 +152,11 @@ impl Following {
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
-        let keys = self
-            .starts()
-            .map(|(key, _)| key.clone())
-            .chain(["began", "plain", "terms", "adopted"].map(|key| self.key(key)));
+        let keys =
+            self.starts().map(|(key, _)| key.clone()).chain(["plain", "terms", "adopted"].map(|key| self.key(key)));
         let removed = keys.map(|key| Edit::Record(key, None));
-        [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).collect()
+        let last = self.note_removed(seen.iter().map(|version| version.number).max().unwrap_or(0));
+        [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).chain(last).collect()
     }
 
     /// The edits before a peer makes a version. They also remove its records for CIDs that no `current` version has.
@@ -189,7 +180,17 @@ impl Following {
     #[must_use]
     pub fn forget_entry(&self, cid: Cid, followed: &Followed) -> Vec<Edit> {
         let prefix = self.prefix_of(cid, followed.version, followed.by);
-        self.records.keys().filter(|key| key.starts_with(&prefix)).map(|key| Edit::Record(key.clone(), None)).collect()
+        let made = self.records.keys().filter(|key| key.starts_with(&prefix));
+        made.map(|key| Edit::Record(key.clone(), None)).chain(self.note_removed(followed.version)).collect()
+    }
+
+    fn last_removed(&self) -> u64 {
+        let last = self.records.get(&self.key("last"));
+        last.and_then(|number| str::from_utf8(number).ok()?.parse().ok()).unwrap_or(0)
+    }
+
+    fn note_removed(&self, number: u64) -> Option<Edit> {
+        (number > self.last_removed()).then(|| Edit::Record(self.key("last"), Some(number.to_string().into())))
     }
 
     fn made(&self, version: Version, terms: Terms) -> Edit {

@@ -15,7 +15,7 @@ use cluster_core::pinset::follow::{self, Copies, Standing};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -74,8 +74,7 @@ impl MainCluster {
         if self.following(path)?.is_stopped() {
             return self.remove_late(path).await.map(drop);
         }
-        self.remove_superseded(path, resolved.is_ok()).await?;
-        Ok(resolved.map(drop)?)
+        self.remove_superseded(path, resolved?).await
     }
 
     /// The terms of a name. One that comes from an export, a backup or an earlier build gets those of its `latest` version.
@@ -110,10 +109,8 @@ impl MainCluster {
         if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
-        let next = self.version_after(&versions, followed.keep);
-        // The clock of this peer can be behind that of the peer at which the name was followed.
-        let now = self.parts.clock.now().wall.max(self.following(path)?.began());
-        let mut pin = follow::next_version(template, cid, path, next, now);
+        let next = self.version_after(path, &versions, followed.keep)?;
+        let mut pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);
         let version = Version::of(&pin, &next);
@@ -149,20 +146,21 @@ impl MainCluster {
         Ok(!others.is_empty())
     }
 
-    /// `is_current`: the name has just resolved to the latest version.
-    async fn remove_superseded(&self, path: &str, is_current: bool) -> Result<(), ClusterError> {
+    /// Only an answer shows which version is the `current` one: an import can have brought others.
+    async fn remove_superseded(&self, path: &str, current: Cid) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
-        let keep = versions.first().map_or(usize::MAX, |(_, latest)| latest.keep as usize);
+        let Some((_, latest)) = versions.first().filter(|(latest, _)| latest.cid == current) else { return Ok(()) };
+        let keep = latest.keep as usize;
         if versions.len() <= keep {
             return Ok(());
         }
         let mut standings = Vec::new();
-        // Only an answer shows that a cache has had its time.
-        let now = if is_current { self.parts.clock.now().wall } else { Timestamp::ZERO };
+        let now = self.parts.clock.now().wall;
         for version in &versions {
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
+                made: (version.0.cid != current).then_some(version.0.timestamp),
                 replaced_only_by: follow::replaced_only_by(version, now),
             });
         }

@@ -43,11 +43,7 @@ impl MainCluster {
         }
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
-        let versions = self.followed.versions(&path)?;
-        if versions.is_empty() {
-            self.log_records(self.following(&path)?.begin(self.parts.clock.now().wall)).await?;
-        }
-        self.version_after(&versions, asked.keep).set(&mut pin.options, &path);
+        self.version_after(&path, &self.followed.versions(&path)?, asked.keep)?.set(&mut pin.options, &path);
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
@@ -208,9 +204,9 @@ impl MainCluster {
     }
 
     /// The entry of the version after these.
-    fn version_after(&self, versions: &[(Pin, Followed)], keep: u32) -> Followed {
-        let version = versions.iter().map(|(_, followed)| followed.version).max().unwrap_or(0).saturating_add(1);
-        Followed { keep, version, by: Some(self.parts.rpc.me()) }
+    fn version_after(&self, path: &str, versions: &[(Pin, Followed)], keep: u32) -> Result<Followed, ClusterError> {
+        let version = self.following(path)?.next_number(&identities(versions));
+        Ok(Followed { keep, version, by: Some(self.parts.rpc.me()) })
     }
 }
 

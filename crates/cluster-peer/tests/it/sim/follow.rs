@@ -252,7 +252,25 @@ fn an_imported_version_of_an_earlier_following_replaces_no_current_one() {
     let edit = Edit::Request(owner.clone(), exported.of(&owner).expect("a version"));
     cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
 
-    assert_eq!(pinned(&cluster), [3]);
+    assert_eq!(pinned(&cluster), [2, 3]);
+    let entry = Followed::of(&cluster.stored(0, 3).expect("a version").options, PATH);
+    assert_eq!(entry.map(|entry| entry.version), Some(3));
+}
+
+#[test]
+fn an_imported_version_of_another_cluster_replaces_no_younger_one() {
+    let cluster = following();
+    let own = cluster.stored(0, 1).expect("a version");
+    let mut old = Pin { cid: cid(2), timestamp: Timestamp::from_unix(own.timestamp.unix_secs() - 60, 0), ..own };
+    Followed { keep: 1, version: 7, by: Some(cluster.id(0)) }.set(&mut old.options, PATH);
+    cluster.peers[0].daemon.world().paths.clear();
+    let consensus = cluster.peers[0].consensus();
+    let edit = Edit::Request(Owner::followed(PATH), old);
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    point(&cluster, &[0], 1);
+    assert_eq!(pinned(&cluster), [1]);
 }
 
 #[test]
