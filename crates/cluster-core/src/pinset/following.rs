@@ -148,12 +148,11 @@ impl Following {
         [vec![Edit::Record(own, Some(origin.line().into()))], removed].concat()
     }
 
-    /// The edits by which a client stops it, at a peer that has these versions.
+    /// The edits by which a client stops it, at a peer that has these versions. The terms stay, for a restore.
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
-        let keys =
-            self.starts().map(|(key, _)| key.clone()).chain(["plain", "terms", "adopted"].map(|key| self.key(key)));
+        let keys = self.starts().map(|(key, _)| key.clone()).chain([self.key("plain")]);
         let removed = keys.map(|key| Edit::Record(key, None));
         let last = self.note_removed(seen.iter().map(|version| version.number).max().unwrap_or(0));
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).chain(last).collect()

@@ -61,13 +61,12 @@ impl MainCluster {
             _ => return Box::pin(self.log_pin(pin)).await,
         }
         if purpose.is_verbatim() {
-            if (owner.is_followed() || *owner == Owner::SHARED)
-                && let Some(plain) = Box::pin(self.prepare_restored(&pin, Source::Outside)).await?
-            {
-                let logged = Box::pin(self.set_request(&Owner::SHARED, plain, Purpose::Upload)).await?;
-                return logged.of(&Owner::SHARED).ok_or(ClusterError::NotPinned);
-            }
-        } else if owner.is_followed() {
+            let restoring = Box::pin(self.plan_restoring(owner, pin, purpose, Source::Outside)).await?;
+            let owner = restoring.owner.clone();
+            let logged = Box::pin(self.log_restoring(restoring)).await?;
+            return self.as_logged(&owner, logged).await;
+        }
+        if owner.is_followed() {
             Box::pin(self.resume_following(&pin)).await?;
         }
         let logged = self.set_request(owner, pin, purpose).await?;

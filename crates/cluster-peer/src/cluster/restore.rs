@@ -16,26 +16,25 @@ use std::sync::Arc;
 
 impl MainCluster {
     pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
-        let (pin, shards, restored) = self.plan_restore(removed).await?;
+        let (pin, shards, mut restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
-            _ if is_dry_run => self.pin_log.check_writable(),
+            PinType::Meta if is_dry_run => self.pin_log.check_writable(),
             PinType::Meta => {
                 let order =
                     ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None, only_adds: true };
                 self.log_sharded(order).await.map(drop)
             }
-            _ => self.restore_request(&restored.owner, pin).await,
+            _ => self.restore_request(&mut restored.owner, pin, is_dry_run).await,
         };
         Ok(with_outcome(restored, logged))
     }
 
-    async fn restore_request(&self, owner: &Owner, pin: Pin) -> Result<(), ClusterError> {
-        if (owner.is_followed() || *owner == Owner::SHARED)
-            && let Some(plain) = self.prepare_restored(&pin, Source::Trash).await?
-        {
-            return self.set_request(&Owner::SHARED, plain, Purpose::Upload).await.map(drop);
-        }
-        self.log_request(owner, pin, Purpose::Missing).await.map(drop)
+    /// Sets `owner` to the one that gets the request.
+    async fn restore_request(&self, owner: &mut Owner, pin: Pin, is_dry_run: bool) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        let restoring = self.plan_restoring(owner, pin, Purpose::Missing, Source::Trash).await?;
+        owner.clone_from(&restoring.owner);
+        if is_dry_run { Ok(()) } else { self.log_restoring(restoring).await.map(drop) }
     }
 
     /// Returns the request to log, the pins of its shards, and what is left of its content.

@@ -2,6 +2,9 @@
 //! `cluster_core::pinset::follow`, and the records in `following` next to it.
 
 mod lookups;
+mod restoring;
+
+pub(super) use restoring::Source;
 
 use super::MainCluster;
 use super::requests::copies;
@@ -17,15 +20,6 @@ use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests};
 
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
-
-/// Where a restored request comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
-    /// An export or a backup. It can bring a name that this cluster has never followed, version by version.
-    Outside,
-    /// The trash. This cluster has followed its names, also those without records.
-    Trash,
-}
 
 impl MainCluster {
     pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
@@ -116,33 +110,6 @@ impl MainCluster {
             }
         }
         Ok(())
-    }
-
-    /// Call this before a request is restored. A version must not meet those of a later following: the next
-    /// lookup would remove it again, or take its options. Then this returns the shared request that takes its place.
-    pub(super) async fn prepare_restored(&self, restored: &Pin, source: Source) -> Result<Option<Pin>, ClusterError> {
-        for (path, followed) in Followed::all(&restored.options) {
-            self.parts.consensus.wait_for_sync().await?;
-            let (versions, following) = (self.followed.versions(path)?, self.following(path)?);
-            let is_present = versions.iter().any(|(pin, entry)| (pin.cid, *entry) == (restored.cid, followed));
-            let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
-            let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
-            if is_present || source == Source::Outside && following.is_inherited() && !is_superseded {
-                continue;
-            }
-            if versions.is_empty() && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {
-                let version = Version::of(restored, &followed);
-                self.log_records(following.start(version, self.parts.clock.now().wall)).await?;
-                continue;
-            }
-            let mut pin = follow::unfollowed(restored.clone());
-            pin.options.pin_update = None;
-            if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
-                requests::extend(&mut pin, &follow::unfollowed(shared), false);
-            }
-            return Ok(Some(pin));
-        }
-        Ok(None)
     }
 
     /// Unpins the content of a path. A followed name is not followed any more, and all its versions are unpinned.

@@ -136,6 +136,31 @@ fn a_restored_version_stays_also_if_it_is_outdated() {
 }
 
 #[test]
+fn a_restore_says_what_a_version_becomes_and_keeps_the_last_terms() {
+    let cluster = following();
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+    let mut options = PinOptions::default();
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    let trash: Vec<_> = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list");
+    let first = trash.into_iter().find(|removed| removed.pin.cid == cid(1)).expect("in the trash");
+    let owner = || {
+        let removed = first.clone();
+        cluster.ask(0, |c| async move { c.restore(removed, true).await }).expect("planned").owner
+    };
+    assert_eq!(owner(), Owner::SHARED);
+    point(&cluster, &[0, 1, 2], 1);
+    assert_eq!(owner(), Owner::followed(PATH));
+
+    restore(&cluster, 1);
+
+    let entry = Followed::of(&cluster.stored(0, 1).expect("restored").options, PATH);
+    assert_eq!(entry, Some(Followed { keep: 3, version: 4, by: Some(cluster.id(0)) }));
+}
+
+#[test]
 fn a_restored_version_does_not_change_how_many_are_kept() {
     let cluster = following();
     point(&cluster, &[0, 1, 2], 3);

@@ -1,0 +1,95 @@
+//! Decides what a restored version of a followed name becomes. It must not meet the versions of a later following: the
+//! next lookup would remove it again, or take its options.
+
+use crate::cluster::MainCluster;
+use cluster_component::errors::ClusterError;
+use cluster_core::pinset::following::{Following, Version};
+use cluster_core::pinset::{follow, requests};
+use cluster_types::follow::Followed;
+use cluster_types::{Edit, Owner, Pin, Purpose, Requests};
+
+/// Where a restored request comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cluster) enum Source {
+    /// An export or a backup. It can bring a name that this cluster has never followed, version by version.
+    Outside,
+    /// The trash. This cluster has followed its names, also those without records.
+    Trash,
+}
+
+/// The request that a restore sets.
+pub(in crate::cluster) struct Restoring {
+    /// The shared one, if a version becomes an ordinary pin.
+    pub(in crate::cluster) owner: Owner,
+    pin: Pin,
+    purpose: Purpose,
+    /// These follow its names again.
+    records: Vec<Edit>,
+}
+
+impl MainCluster {
+    /// Changes nothing yet.
+    pub(in crate::cluster) async fn plan_restoring(
+        &self,
+        owner: &Owner,
+        mut pin: Pin,
+        purpose: Purpose,
+        source: Source,
+    ) -> Result<Restoring, ClusterError> {
+        let names = Followed::all(&pin.options).filter(|_| owner.is_followed() || *owner == Owner::SHARED);
+        let names = Vec::from_iter(names.map(|(path, followed)| (path.to_owned(), followed)));
+        let mut records = Vec::new();
+        for (path, followed) in &names {
+            self.parts.consensus.wait_for_sync().await?;
+            let versions = self.followed.versions(path)?;
+            let following = self.following(path)?;
+            let is_present = versions.iter().any(|(other, entry)| (other.cid, entry) == (pin.cid, followed));
+            let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
+            let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
+            if is_present || source == Source::Outside && following.is_inherited() && !is_superseded {
+                continue;
+            }
+            if !versions.is_empty() || self.parts.connector.resolve(path).await.ok() != Some(pin.cid) {
+                return self.as_ordinary(pin).await;
+            }
+            records.extend(self.follow_again(&mut pin, path, *followed, &following)?);
+        }
+        Ok(Restoring { owner: owner.clone(), pin, purpose, records })
+    }
+
+    /// Returns all requests for the CID.
+    pub(in crate::cluster) async fn log_restoring(&self, restoring: Restoring) -> Result<Requests, ClusterError> {
+        self.log_records(restoring.records).await?;
+        self.set_request(&restoring.owner, restoring.pin, restoring.purpose).await
+    }
+
+    /// Makes a request the latest version, with the terms that its name had last. Returns the records for that.
+    fn follow_again(
+        &self,
+        pin: &mut Pin,
+        path: &str,
+        mut followed: Followed,
+        following: &Following,
+    ) -> Result<Vec<Edit>, ClusterError> {
+        let now = self.parts.clock.now().wall;
+        let next = self.version_after(path, &[], followed.keep)?;
+        if next.version > followed.version.saturating_add(1) {
+            followed = next;
+            followed.set(&mut pin.options, path);
+            pin.timestamp = now;
+        }
+        if let Some(terms) = following.terms() {
+            terms.raise(pin, path);
+        }
+        Ok(following.start(Version::of(pin, &followed), now))
+    }
+
+    async fn as_ordinary(&self, version: Pin) -> Result<Restoring, ClusterError> {
+        let mut pin = follow::unfollowed(version);
+        pin.options.pin_update = None;
+        if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
+            requests::extend(&mut pin, &follow::unfollowed(shared), false);
+        }
+        Ok(Restoring { owner: Owner::SHARED, pin, purpose: Purpose::Upload, records: Vec::new() })
+    }
+}
