@@ -9,7 +9,7 @@
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
-//! follow/HASH/made/VERSION       the peer that has made this version by itself, and then the terms that the name had.
+//! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
 //! ```
 //!
@@ -192,7 +192,9 @@ impl Following {
         (number > self.last_removed()).then(|| Edit::Record(self.key("last"), Some(number.to_string().into())))
     }
 
-    fn made(&self, version: Version, terms: Terms) -> Edit {
+    /// The edit by which a version gets later changes of these terms, also if it is made at the same time.
+    #[must_use]
+    pub fn made(&self, version: Version, terms: Terms) -> Edit {
         let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
         Edit::Record(self.key_of(version), Some([maker, terms.text().into()].concat()))
     }

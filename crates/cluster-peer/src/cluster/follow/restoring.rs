@@ -4,6 +4,7 @@
 use crate::cluster::MainCluster;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::following::{Following, Version};
+use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::Followed;
 use cluster_types::{Edit, Owner, Pin, Purpose, Requests};
@@ -72,16 +73,16 @@ impl MainCluster {
         following: &Following,
     ) -> Result<Vec<Edit>, ClusterError> {
         let now = self.parts.clock.now().wall;
+        let terms = following.terms().unwrap_or_else(|| Terms::given_to(pin, path, &followed));
         let next = self.version_after(path, &[], followed.keep)?;
         if next.version > followed.version.saturating_add(1) {
             followed = next;
             followed.set(&mut pin.options, path);
             pin.timestamp = now;
         }
-        if let Some(terms) = following.terms() {
-            terms.raise(pin, path);
-        }
-        Ok(following.start(Version::of(pin, &followed), now))
+        terms.raise(pin, path);
+        let version = Version::of(pin, &followed);
+        Ok([following.start(version, now), vec![following.made(version, terms)]].concat())
     }
 
     async fn as_ordinary(&self, version: Pin) -> Result<Restoring, ClusterError> {

@@ -489,6 +489,27 @@ fn versions_that_a_peer_has_made_while_it_was_cut_off_get_the_new_options_of_the
 }
 
 #[test]
+fn a_version_that_is_restored_during_a_renewal_gets_the_new_life_of_its_name() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    follow_at(&cluster, 1, 1, in_a_minute(&cluster).saturating_add(Duration::from_secs(1_800)));
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1), cluster.id(2)]]);
+    let mut options = PinOptions::default();
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(1, |c| async move { c.pin_path(PATH, options).await }).expect("renewed");
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    point(&cluster, &[0], 1);
+    restore(&cluster, 1);
+
+    point(&cluster, &[0], 2);
+    cluster.net.heal();
+    cluster.run(3_600);
+
+    assert_eq!(pinned(&cluster), [1, 2]);
+}
+
+#[test]
 fn following_a_name_again_can_lower_its_options() {
     let cluster = Cluster::of(3, &setup(2, 2));
     follow_at(&cluster, 1, 3, Timestamp::ZERO);
