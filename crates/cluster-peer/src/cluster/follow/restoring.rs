@@ -64,22 +64,20 @@ impl MainCluster {
         self.set_request(&restoring.owner, restoring.pin, restoring.purpose).await
     }
 
-    /// Makes a request the latest version, with the terms that its name had last. Returns the records for that.
+    /// Makes a request a new version of this peer, with the terms that its name had last. Returns the records for that.
     fn follow_again(
         &self,
         pin: &mut Pin,
         path: &str,
-        mut followed: Followed,
+        followed: Followed,
         following: &Following,
     ) -> Result<Vec<Edit>, ClusterError> {
         let now = self.parts.clock.now().wall;
         let terms = following.terms().unwrap_or_else(|| Terms::given_to(pin, path, &followed));
         let next = self.version_after(path, &[], followed.keep)?;
-        if next.version > followed.version.saturating_add(1) {
-            followed = next;
-            followed.set(&mut pin.options, path);
-            pin.timestamp = now;
-        }
+        let followed = Followed { version: next.version.max(followed.version), ..next };
+        followed.set(&mut pin.options, path);
+        pin.timestamp = now;
         terms.raise(pin, path);
         let version = Version::of(pin, &followed);
         Ok([following.start(version, now), vec![following.made(version, terms)]].concat())
@@ -89,6 +87,10 @@ impl MainCluster {
         let mut pin = follow::unfollowed(version);
         pin.options.pin_update = None;
         if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
+            if shared.max_depth == -1 {
+                pin.max_depth = shared.max_depth;
+                pin.options.mode = shared.options.mode;
+            }
             requests::extend(&mut pin, &follow::unfollowed(shared), false);
         }
         Ok(Restoring { owner: Owner::SHARED, pin, purpose: Purpose::Upload, records: Vec::new() })

@@ -510,6 +510,27 @@ fn a_version_that_is_restored_during_a_renewal_gets_the_new_life_of_its_name() {
 }
 
 #[test]
+fn a_stop_that_has_not_seen_a_restore_leaves_its_version() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    follow_at(&cluster, 1, 3, Timestamp::ZERO);
+    cluster.run(5);
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    point(&cluster, &[2], 1);
+    let removed = cluster.ask(2, |c| c.trash(Default::default()).try_concat()).expect("a list").remove(0);
+    cluster.ask(2, |c| async move { c.restore(removed, false).await }).expect("restored");
+    cluster.run(60);
+    follow_at(&cluster, 2, 3, Timestamp::ZERO);
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+
+    point(&cluster, &[0, 1, 2], 1);
+    cluster.net.heal();
+
+    assert_eq!(pinned(&cluster), [1]);
+}
+
+#[test]
 fn following_a_name_again_can_lower_its_options() {
     let cluster = Cluster::of(3, &setup(2, 2));
     follow_at(&cluster, 1, 3, Timestamp::ZERO);
