@@ -28,6 +28,14 @@ use std::time::Duration;
 async fn the_node_passes_the_connector_contract() {
     contract::connector::run(|| async {
         let made = node();
+        // A collection waits for the leases of uploads, so time must pass.
+        let clock = Arc::clone(&made.clock);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                clock.advance(Duration::from_millis(100));
+            }
+        });
         (Arc::clone(&made.node) as Arc<dyn IpfsConnector>, made)
     })
     .await;
@@ -202,13 +210,14 @@ async fn a_shard_is_pinned_without_the_descendants_of_its_blocks() {
 #[tokio::test]
 async fn blocks_sent_by_another_peer_are_not_collected_before_they_are_pinned() {
     let (root, blocks) = file(&bytes(16, 300_000));
-    let Made { node, folder: _folder, .. } = node_with(EmbeddedConfig::default(), None, None);
+    let Made { node, clock, folder: _folder, .. } = node_with(EmbeddedConfig::default(), None, None);
     node.block_put(stream_of(&blocks)).await.expect("stored");
 
     assert_eq!(node.repo_gc().await, Ok(Vec::new()));
     node.pin(&recursive(root), None).await.expect("pinned");
     node.unpin(&root).await.expect("unpinned");
 
+    clock.advance(Duration::from_secs(4));
     assert_eq!(node.repo_gc().await.expect("collected").len(), blocks.len());
 }
 
@@ -637,6 +646,7 @@ async fn blocks_from_another_peer_wait_for_their_pin_and_protect_no_others() {
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), later.len());
     assert_eq!(read(&made.node, root).await, bytes(32, 600_000));
     made.node.unpin(&root).await.expect("unpinned");
+    made.clock.advance(Duration::from_secs(4));
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), sent.len());
 }
 
@@ -650,6 +660,7 @@ async fn the_unpin_of_an_earlier_pin_leaves_the_blocks_that_were_sent_again() {
     made.node.block_put(stream_of(&blocks)).await.expect("stored");
     made.node.unpin(&root).await.expect("unpinned");
 
+    made.clock.advance(Duration::from_secs(4));
     assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
 }
 
