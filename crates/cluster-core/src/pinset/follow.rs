@@ -55,19 +55,21 @@ pub struct Standing {
     pub copies: Copies,
     /// The peer that has made it.
     pub by: Option<PeerId>,
-    /// When it was made. `None` if the name has just resolved to it.
-    pub made: Option<Timestamp>,
+    /// When it was made.
+    pub made: Timestamp,
+    /// Whether it can come from another cluster, whose numbers say nothing here.
+    pub is_foreign: bool,
     /// See [`replaced_only_by`].
     pub replaced_only_by: Option<PeerId>,
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
-/// ones are complete. One that was made before it is not later, whatever its number.
+/// ones are complete. A foreign one that was made before it is not later, whatever its number.
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
-        let is_later = |other: &&Standing| other.made.is_none() || other.made >= version.made;
+        let is_later = |other: &&Standing| !other.is_foreign || other.made >= version.made;
         let later = versions[..at].iter().filter(counts).filter(is_later);
         let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
         let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
@@ -177,7 +179,8 @@ mod tests {
             &Vec::from_iter(versions.iter().map(|copies| Standing {
                 copies: *copies,
                 by,
-                made: None,
+                made: Timestamp::ZERO,
+                is_foreign: false,
                 replaced_only_by: by,
             })),
             keep,
@@ -190,12 +193,14 @@ mod tests {
         let made = |secs| Standing {
             copies: Complete,
             by: one,
-            made: Some(Timestamp::from_unix(secs, 0)),
+            made: Timestamp::from_unix(secs, 0),
+            is_foreign: true,
             replaced_only_by: None,
         };
-        assert_eq!(superseded(&[Standing { made: None, ..made(0) }, made(1), made(2)], 2), [false; 3]);
-        let young = |by| Standing { copies: Complete, by, made: None, replaced_only_by: by };
-        let old = Standing { made: None, replaced_only_by: None, ..young(one) };
+        assert_eq!(superseded(&[Standing { is_foreign: false, ..made(0) }, made(1), made(2)], 2), [false; 3]);
+        let young =
+            |by| Standing { copies: Complete, by, made: Timestamp::ZERO, is_foreign: false, replaced_only_by: by };
+        let old = Standing { replaced_only_by: None, ..young(one) };
 
         assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);
         assert_eq!(superseded(&[young(other), Standing { copies: Unfetched, ..young(one) }], 1), [false, false]);

@@ -154,13 +154,18 @@ impl MainCluster {
         if versions.len() <= keep {
             return Ok(());
         }
+        let following = self.following(path)?;
+        let members = self.roster.voters().await?;
         let mut standings = Vec::new();
         let now = self.parts.clock.now().wall;
         for version in &versions {
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
-                made: (version.0.cid != current).then_some(version.0.timestamp),
+                made: version.0.timestamp,
+                is_foreign: version.0.cid != current
+                    && !following.was_made(Version::of(&version.0, &version.1))
+                    && !version.1.by.is_some_and(|by| members.contains(&by)),
                 replaced_only_by: follow::replaced_only_by(version, now),
             });
         }
