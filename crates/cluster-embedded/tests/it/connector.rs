@@ -27,16 +27,18 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_passes_the_connector_contract() {
     contract::connector::run(|| async {
-        let made = node();
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = Arc::new(cluster_datastore::MemoryStore::new());
         // A collection waits for the leases of uploads, so time must pass.
-        let clock = Arc::clone(&made.clock);
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-                clock.advance(Duration::from_millis(100));
-            }
-        });
-        (Arc::clone(&made.node) as Arc<dyn IpfsConnector>, made)
+        let clock = Arc::new(cluster_testkit::TokioClock::default());
+        let parts = cluster_embedded::Parts::alone(
+            folder.path().to_owned(),
+            store,
+            clock,
+            Arc::new(cluster_testkit::TokioSpawn),
+        );
+        let node = cluster_embedded::Embedded::open(EmbeddedConfig::default(), parts).expect("opened");
+        (Arc::new(node) as Arc<dyn IpfsConnector>, folder)
     })
     .await;
 }
