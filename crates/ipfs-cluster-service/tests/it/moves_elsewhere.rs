@@ -71,8 +71,8 @@ fn proc_a_peer_of_the_reference_is_removed_after_others_have_its_content() {
     until(&peers[0], &["state"], |answer| answer.contains(&first.id)); // The bridge is open.
     let items: Vec<String> = (1..=20).map(|number| cid(number).to_string()).collect();
     for item in &items {
-        let added = peers[0].ctl(&["pin", "add", "--replication", "1", "--allocations", &first.id, item]);
-        assert!(added.code == 0 && added.stdout.contains(": PIN"), "{added:?}");
+        let added = peers[0].ctl(&["pin", "add", "--wait", "--replication", "1", "--allocations", &first.id, item]);
+        assert!(added.code == 0 && first.kubo.world().recursive.contains(item), "{added:?}");
     }
 
     let removed = peers[0].ctl(&["peers", "rm", &first.id]);
