@@ -39,7 +39,7 @@ impl MainCluster {
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
     /// the versions that they replace. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
-        const REASON: &str = "no peer has all of their content yet, and this one has blocks of them or of the versions \
+        const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
         let replacements = self.replacements()?;
         let mut waiting = Vec::new();
