@@ -29,6 +29,9 @@ pub trait Accounts: Send + Sync + 'static {
     /// What this peer knows of the sizes of CIDs that count for users.
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError>;
 
+    /// The life, the copies and the depth with which each of these requests is in the trash of this peer.
+    async fn removed_terms(&self, requests: Vec<(Cid, Owner)>) -> Result<Vec<Option<Pin>>, ClusterError>;
+
     /// The pinset as this owner sees it.
     fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Pins>;
 }

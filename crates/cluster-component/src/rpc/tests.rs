@@ -91,6 +91,7 @@ fn method_policies_match_the_reference() {
         "Cluster.Release",
         "Accounts.Has",
         "Accounts.Sizes",
+        "Accounts.RemovedTerms",
         "Backups.Health",
         "IPFSConnector.StoredBlocks",
         "Cluster.RequestDigests",

@@ -1,7 +1,7 @@
 //! How a new request changes those that its CID has, and which edits record that.
 
 use super::{Refusal, refuse, sharded};
-use cluster_types::{Cid, Edit, Owner, Pin, PinType, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Edit, Owner, Pin, PinMode, PinType, Requests, StateEntry, Timestamp};
 use std::collections::BTreeSet;
 
 /// The most bytes of the requests for one CID, as a line of an export. Their stored form is smaller. Each change of
@@ -22,6 +22,18 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
     }
     for (key, value) in earlier.metadata.iter().flatten() {
         options.metadata.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
+    }
+}
+
+/// Gives a request at least the life, the copies and the depth of another one.
+pub fn raise(request: &mut Pin, other: &Pin) {
+    if sharded::has_fewer_copies(request, other) {
+        copy_factors(request, other);
+    }
+    outlive(request, other);
+    if request.kind == PinType::Data && other.max_depth == -1 {
+        request.max_depth = -1;
+        request.options.mode = PinMode::Recursive;
     }
 }
 
@@ -104,7 +116,8 @@ pub fn next_expiry(requests: &Requests) -> Timestamp {
     expiries(requests).map(|(_, at)| at).min().unwrap_or(Timestamp::ZERO)
 }
 
-fn copy_factors(pin: &mut Pin, from: &Pin) {
+/// Gives a pin the replication factors of another.
+pub fn copy_factors(pin: &mut Pin, from: &Pin) {
     pin.options.replication_factor_min = from.options.replication_factor_min;
     pin.options.replication_factor_max = from.options.replication_factor_max;
 }

@@ -12,7 +12,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
 use cluster_types::account::{Account, Fact, RecordEdits, Records, Size, USERS};
 use cluster_types::user::{Rights, Usage};
-use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId};
+use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId, Pin};
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +86,10 @@ impl Accounts for MainCluster {
 
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError> {
         blocking(|| cids.iter().map(|cid| Ok(self.ledger.size(cid)?)).collect())
+    }
+
+    async fn removed_terms(&self, requests: Vec<(Cid, Owner)>) -> Result<Vec<Option<Pin>>, ClusterError> {
+        self.feed.removed_terms(requests).await
     }
 
     fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Pins> {

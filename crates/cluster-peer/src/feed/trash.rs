@@ -3,13 +3,21 @@
 use super::Feed;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{Accounts, Target};
 use cluster_component::tasks::blocking;
-use cluster_core::feed::trash::Trash;
-use cluster_types::PinType;
+use cluster_core::feed::trash::{self, Trash};
+use cluster_core::pinset::requests;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Removed, TrashQuery};
+use cluster_types::{Cid, Owner, Pin, PinOptions, PinType};
+use futures::future::join_all;
 use futures::{StreamExt, stream};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a page waits for the other members. It is longer than their wait for a raft leader.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Feed {
     /// The requests that are not in the pinset again. Sharded content is listed by its root.
@@ -21,7 +29,8 @@ impl Feed {
             loop {
                 match blocking(|| this.next_removed(&mut query))? {
                     Some(page) if page.is_empty() => tokio::task::yield_now().await,
-                    page => return Ok(page.map(|page| (page, (this, query)))),
+                    Some(page) => return Ok(Some((this.with_missed_changes(page).await?, (this, query)))),
+                    None => return Ok(None),
                 }
             }
         });
@@ -35,6 +44,39 @@ impl Feed {
         };
         page.retain(|removed| matches!(removed.pin.kind, PinType::Data | PinType::Meta) && !is_back(removed));
         Ok(Some(page))
+    }
+
+    /// A merge or a snapshot can have brought this peer a removal without the changes before it. So each request gets
+    /// the most that a member which answers has seen. An expiry that has passed stays, because a restore drops it.
+    async fn with_missed_changes(&self, mut page: Vec<Removed>) -> Result<Vec<Removed>, ClusterError> {
+        let mut members = self.consensus.peers().await?;
+        members.retain(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer));
+        let asked = Vec::from_iter(page.iter().map(|removed| (removed.pin.cid, removed.owner.clone())));
+        let ask = |peer| self.rpc.call::<Accounts::RemovedTerms>(Target::Peer(peer), asked.clone());
+        let answers = join_all(members.into_iter().map(|peer| in_time(&*self.clock, ANSWERED_WITHIN, ask(peer)))).await;
+        let now = self.clock.now().wall;
+        for theirs in answers.into_iter().flatten().flatten() {
+            for (removed, seen) in page.iter_mut().zip(theirs) {
+                let Some(mut seen) = seen else { continue };
+                if removed.pin.is_expired(now) {
+                    seen.options.expire_at = removed.pin.options.expire_at;
+                }
+                requests::raise(&mut removed.pin, &seen);
+            }
+        }
+        Ok(page)
+    }
+
+    /// The life, the copies and the depth with which each of these requests is in the trash.
+    pub(crate) async fn removed_terms(&self, asked: Vec<(Cid, Owner)>) -> Result<Vec<Option<Pin>>, ClusterError> {
+        self.catch_up().await?;
+        let terms = |Removed { pin, .. }| {
+            let mut terms = Pin { max_depth: pin.max_depth, ..Pin::new(pin.cid, PinOptions::default()) };
+            terms.options.expire_at = pin.options.expire_at;
+            requests::copy_factors(&mut terms, &pin);
+            terms
+        };
+        blocking(|| asked.iter().map(|(cid, owner)| Ok(trash::latest(&*self.store, cid, owner)?.map(terms))).collect())
     }
 
     /// The caller holds `next_row`.

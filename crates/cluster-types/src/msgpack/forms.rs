@@ -11,9 +11,9 @@ use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, Scrub
 use crate::metric::nanos;
 use crate::problem::Problem;
 use crate::{
-    Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, PeerId, PeerInfo, PeerIpfs, Pin, PinInfo,
-    PinInfoShort, PinMode, PinOptions, PinType, PinsetReport, RepoGc, RepoGcKey, RepoStat, Timestamp, TrackerStatus,
-    Version,
+    Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, Owner, PeerId, PeerInfo, PeerIpfs, Pin,
+    PinInfo, PinInfoShort, PinMode, PinOptions, PinType, PinsetReport, RepoGc, RepoGcKey, RepoStat, Timestamp,
+    TrackerStatus, Version,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -172,6 +172,8 @@ as_json! {
     PinVersion, "version of a pin";
     Problem, "problem";
     Fact, "question";
+    (Cid, Owner), "name of a request";
+    Option<Pin>, "terms of a request";
     Size, "size";
     Timestamp, "time";
     bool, "answer";
