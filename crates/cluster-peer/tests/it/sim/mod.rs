@@ -16,6 +16,8 @@ mod follow;
 mod gc;
 mod health;
 mod log;
+mod lost_peers;
+mod membership;
 mod names;
 mod oracle;
 mod peer;
