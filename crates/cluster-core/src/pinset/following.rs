@@ -11,6 +11,7 @@
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
+//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time is not known yet
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
@@ -102,6 +103,12 @@ impl Following {
         self.records.contains_key(&self.key_of(version))
     }
 
+    /// Whether this version is known to come from this cluster. The numbers of others say nothing here.
+    #[must_use]
+    pub fn is_own(&self, version: Version) -> bool {
+        self.keys_of(version.cid, version.number, version.by).next().is_some()
+    }
+
     /// The terms of the name, if it has any yet.
     #[must_use]
     pub fn terms(&self) -> Option<Terms> {
@@ -145,7 +152,9 @@ impl Following {
         let own = self.key(&format!("on/{}", origin.peer));
         let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
         let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
-        [vec![Edit::Record(own, Some(origin.line().into()))], removed].concat()
+        let asked = format!("{}start", self.prefix_of(version.cid, version.number, version.by));
+        let maker = version.by.map(PeerId::to_bytes);
+        [vec![Edit::Record(own, Some(origin.line().into())), Edit::Record(asked, maker)], removed].concat()
     }
 
     /// The edits by which a client stops it, at a peer that has these versions. The terms stay, for a restore.
@@ -171,15 +180,17 @@ impl Following {
     /// The edits after these versions were removed.
     #[must_use]
     pub fn forget(&self, removed: &[Version]) -> Vec<Edit> {
-        let known = removed.iter().filter(|version| self.was_made(**version));
-        known.map(|version| Edit::Record(self.key_of(*version), None)).collect()
+        let is_its = |version: &Version, key: &str| key.ends_with("/start") || key == self.key_of(*version);
+        let keys = removed.iter().flat_map(|version| {
+            self.keys_of(version.cid, version.number, version.by).filter(move |key| is_its(version, key))
+        });
+        keys.map(|key| Edit::Record(key.clone(), None)).collect()
     }
 
     /// The edits after the version with this entry was removed from a CID, by a client or by its expiry.
     #[must_use]
     pub fn forget_entry(&self, cid: Cid, followed: &Followed) -> Vec<Edit> {
-        let prefix = self.prefix_of(cid, followed.version, followed.by);
-        let made = self.records.keys().filter(|key| key.starts_with(&prefix));
+        let made = self.keys_of(cid, followed.version, followed.by);
         made.map(|key| Edit::Record(key.clone(), None)).chain(self.note_removed(followed.version)).collect()
     }
 
@@ -203,6 +214,11 @@ impl Following {
     fn starts(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
         let on = self.key("on");
         self.records.iter().filter(move |(key, _)| key.starts_with(&on))
+    }
+
+    fn keys_of(&self, cid: Cid, number: u64, by: Option<PeerId>) -> impl Iterator<Item = &String> {
+        let prefix = self.prefix_of(cid, number, by);
+        self.records.keys().filter(move |key| key.starts_with(&prefix))
     }
 
     fn key_of(&self, Version { cid, number, by, made_secs }: Version) -> String {

@@ -155,7 +155,6 @@ impl MainCluster {
             return Ok(());
         }
         let following = self.following(path)?;
-        let members = self.roster.voters().await?;
         let mut standings = Vec::new();
         let now = self.parts.clock.now().wall;
         for version in &versions {
@@ -163,9 +162,7 @@ impl MainCluster {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
                 made: version.0.timestamp,
-                is_foreign: version.0.cid != current
-                    && !following.was_made(Version::of(&version.0, &version.1))
-                    && !version.1.by.is_some_and(|by| members.contains(&by)),
+                is_foreign: version.0.cid != current && !following.is_own(Version::of(&version.0, &version.1)),
                 replaced_only_by: follow::replaced_only_by(version, now),
             });
         }

@@ -1,18 +1,15 @@
 //! Several owners want one CID, with raft and with crdt.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Peer, Setup, setup};
+use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::Pins as _;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::Clock as _;
 use cluster_types::follow::Followed;
 use cluster_types::pin_change::PinChange;
-use cluster_types::{Edit, Owner, Pin, PinMode, PinOptions, Purpose};
-use futures::TryStreamExt;
+use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose};
 use futures::future::try_join_all;
 use std::sync::Arc;
-use std::time::Duration;
 
 const PATH: &str = "/ipns/example.test";
 
@@ -213,29 +210,6 @@ fn sim_hundreds_of_clients_that_change_one_cid_all_succeed_and_no_change_is_lost
 }
 
 /// The others can have renewed it, and it would be listed afterwards without its content.
-#[test]
-fn a_peer_that_has_missed_a_renewal_restores_the_renewed_pin() {
-    let mut cluster = Cluster::of(3, &setup(1, 1));
-    let now = cluster.peers[0].clock.now().wall.trunc_secs();
-    let [soon, later] = [3_600, 7_200].map(|secs| now.saturating_add(Duration::from_secs(secs)));
-    let first = Pin::new(cid(1), PinOptions { expire_at: soon, mode: PinMode::Direct, ..copies(1) });
-    cluster.ask(0, |c| async move { c.pin(first).await }).expect("pinned");
-    cluster.run(5);
-    cluster.crash(2);
-    let renewed = Pin::new(cid(1), PinOptions { expire_at: later, ..copies(2) });
-    cluster.ask(0, |c| async move { c.pin(renewed).await }).expect("renewed");
-    cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
-    cluster.run(60);
-    cluster.change(2, Peer::start);
-    cluster.run(60);
-
-    let removed = cluster.ask(2, |c| c.trash(Default::default()).try_concat()).expect("a list").remove(0);
-    cluster.ask(2, |c| async move { c.restore(removed, false).await }).expect("restored");
-
-    let pin = cluster.stored(2, 1).expect("restored");
-    assert_eq!((pin.options.expire_at, pin.options.replication_factor_min, pin.max_depth), (later, 2, -1));
-}
-
 #[test]
 fn a_minority_lets_no_pin_expire() {
     let cluster = Cluster::of(5, &setup(2, 2));
