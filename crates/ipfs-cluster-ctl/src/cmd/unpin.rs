@@ -112,8 +112,11 @@ async fn question(client: &Client, list: &[u8]) -> Result<Option<String>, Client
 
 /// `None` if the peer has no trash. The time comes from the peer's clock, which can differ from ours.
 async fn undo_command(client: &Client, last: Cid, begun: Instant) -> Option<String> {
-    let entry = client.trash(&[("cid".into(), last.to_string())]).await.ok()?.try_next().await.ok()??;
+    let of_last = ("cid".to_owned(), last.to_string());
+    // Each list first records all removals. One without entries waits for no other member, which would count as elapsed.
+    client.trash(&[of_last.clone(), ("until".into(), "1970-01-02".into())]).await.ok()?.try_next().await.ok()?;
     let elapsed_nanos = i64::try_from(begun.elapsed().as_nanos()).ok()?;
+    let entry = client.trash(&[of_last]).await.ok()?.try_next().await.ok()??;
     let since = Timestamp::from_unix_nanos(entry.removed_at.unix_nanos().saturating_sub(elapsed_nanos));
     let owner = client.owner().map(|name| format!(" --owner {name}")).unwrap_or_default();
     let user = if entry.by.user.is_empty() { String::new() } else { format!(" --user {:?}", entry.by.user) };
