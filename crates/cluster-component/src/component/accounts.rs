@@ -5,6 +5,7 @@ use super::{Pins, ProgressSink};
 use crate::errors::{ClusterError, ConnectorError};
 use async_trait::async_trait;
 use cluster_types::account::{Fact, RecordEdits, Records, Size};
+use cluster_types::trash::Removed;
 use cluster_types::{Cid, Multiaddr, Owner, Pin};
 use std::sync::Arc;
 
@@ -29,8 +30,8 @@ pub trait Accounts: Send + Sync + 'static {
     /// What this peer knows of the sizes of CIDs that count for users.
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError>;
 
-    /// The life, the copies and the depth with which each of these requests is in the trash of this peer.
-    async fn removed_terms(&self, requests: Vec<(Cid, Owner)>) -> Result<Vec<Option<Pin>>, ClusterError>;
+    /// The last removal of each of these requests. Of its options, it has only the life and the copies.
+    async fn removed_terms(&self, requests: Vec<(Cid, Owner)>) -> Result<Vec<Option<Removed>>, ClusterError>;
 
     /// The pinset as this owner sees it.
     fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Pins>;

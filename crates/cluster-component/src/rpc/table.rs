@@ -364,8 +364,8 @@ rpc_table! {
         Closed unary CheckPinSet ((CidOf, PinChange)) -> () = for pins |_c, (cid, change)| pins.check_pin_set(cid, change);
         /// The requests in the trash.
         Closed stream Trash (TrashQuery) -> Removed = for pins |_c, query| pins.trash(query);
-        /// The life, the copies and the depth with which each of these requests is in the trash of this peer.
-        Trusted unary RemovedTerms (Vec<(CidOf, Owner)>) -> Vec<Option<PinOf>> = |c, asked| c.accounts.removed_terms(asked);
+        /// The last removal of each of these requests. Of its options, it has only the life and the copies.
+        Trusted unary RemovedTerms (Vec<(CidOf, Owner)>) -> Vec<Option<Removed>> = |c, asked| c.accounts.removed_terms(asked);
         /// Restores a request from the trash, or only looks for its content.
         Closed unary Restore ((Removed, bool)) -> Restored = for pins |_c, (removed, is_dry_run)| pins.restore(removed, is_dry_run);
     }

@@ -11,8 +11,9 @@ use cluster_component::rpc::{Accounts as AccountsRpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
 use cluster_types::account::{Account, Fact, RecordEdits, Records, Size, USERS};
+use cluster_types::trash::Removed;
 use cluster_types::user::{Rights, Usage};
-use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId, Pin};
+use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId};
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,7 @@ impl Accounts for MainCluster {
         blocking(|| cids.iter().map(|cid| Ok(self.ledger.size(cid)?)).collect())
     }
 
-    async fn removed_terms(&self, requests: Vec<(Cid, Owner)>) -> Result<Vec<Option<Pin>>, ClusterError> {
+    async fn removed_terms(&self, requests: Vec<(Cid, Owner)>) -> Result<Vec<Option<Removed>>, ClusterError> {
         self.feed.removed_terms(requests).await
     }
 

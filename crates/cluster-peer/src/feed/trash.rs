@@ -57,7 +57,9 @@ impl Feed {
         let now = self.clock.now().wall;
         for theirs in answers.into_iter().flatten().flatten() {
             for (removed, seen) in page.iter_mut().zip(theirs) {
-                let Some(mut seen) = seen else { continue };
+                let Some(Removed { pin: mut seen, .. }) = seen.filter(|seen| !is_earlier(seen, removed)) else {
+                    continue;
+                };
                 if removed.pin.is_expired(now) {
                     seen.options.expire_at = removed.pin.options.expire_at;
                 }
@@ -67,14 +69,14 @@ impl Feed {
         Ok(page)
     }
 
-    /// The life, the copies and the depth with which each of these requests is in the trash.
-    pub(crate) async fn removed_terms(&self, asked: Vec<(Cid, Owner)>) -> Result<Vec<Option<Pin>>, ClusterError> {
+    /// The last removal of each of these requests. Of its options, it has only the life and the copies.
+    pub(crate) async fn removed_terms(&self, asked: Vec<(Cid, Owner)>) -> Result<Vec<Option<Removed>>, ClusterError> {
         self.catch_up().await?;
-        let terms = |Removed { pin, .. }| {
-            let mut terms = Pin { max_depth: pin.max_depth, ..Pin::new(pin.cid, PinOptions::default()) };
-            terms.options.expire_at = pin.options.expire_at;
-            requests::copy_factors(&mut terms, &pin);
-            terms
+        let terms = |removed: Removed| {
+            let options = PinOptions { expire_at: removed.pin.options.expire_at, ..PinOptions::default() };
+            let mut pin = Pin { options, allocations: Vec::new(), ..removed.pin };
+            requests::copy_factors(&mut pin, &removed.pin);
+            Removed { pin, ..removed }
         };
         blocking(|| asked.iter().map(|(cid, owner)| Ok(trash::latest(&*self.store, cid, owner)?.map(terms))).collect())
     }
@@ -92,4 +94,9 @@ impl Feed {
         }
         Ok(())
     }
+}
+
+/// Whether a member's last removal is that of an earlier request. Clocks can differ, so both of its times must say that.
+fn is_earlier(theirs: &Removed, own: &Removed) -> bool {
+    theirs.pin.timestamp < own.pin.timestamp && theirs.removed_at.trunc_secs() <= own.pin.timestamp
 }

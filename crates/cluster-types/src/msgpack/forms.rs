@@ -10,6 +10,7 @@ use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
 use crate::problem::Problem;
+use crate::trash::Removed;
 use crate::{
     Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, Owner, PeerId, PeerInfo, PeerIpfs, Pin,
     PinInfo, PinInfoShort, PinMode, PinOptions, PinType, PinsetReport, RepoGc, RepoGcKey, RepoStat, Timestamp,
@@ -173,7 +174,7 @@ as_json! {
     Problem, "problem";
     Fact, "question";
     (Cid, Owner), "name of a request";
-    Option<Pin>, "terms of a request";
+    Option<Removed>, "entry of the trash";
     Size, "size";
     Timestamp, "time";
     bool, "answer";

@@ -224,7 +224,7 @@ component! {
     later others_have(Fact, Vec<Multiaddr>) -> Answer<bool>;
     later wait_for(Fact) -> Answer<()>;
     later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
-    later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Pin>>>;
+    later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Removed>>>;
 }
 
 component! {

@@ -27,6 +27,7 @@ mod replacements;
 mod requests;
 mod scenarios;
 mod shards;
+mod trash;
 mod uploads;
 mod waits;
 mod workers;

@@ -1,0 +1,85 @@
+//! The trash of a cluster in which a peer has missed changes.
+
+use super::cluster::{Cluster, cid};
+use super::peer::{Peer, Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::{Accounts as _, Pins as _};
+use cluster_component::ports::Clock as _;
+use cluster_raft::RaftConfig;
+use cluster_types::trash::{Removed, TrashQuery};
+use cluster_types::{Owner, Pin, PinMode, PinOptions};
+use futures::TryStreamExt;
+use std::time::Duration;
+
+/// Clusters whose logs are short, so that a peer which returns gets a snapshot or a merge.
+fn clusters() -> impl Iterator<Item = Cluster> {
+    let raft = RaftConfig { snapshot_threshold: 4, trailing_logs: 1, ..founded_by(3) };
+    [Some(raft), None].into_iter().map(|raft| {
+        println!("raft: {}", raft.is_some());
+        Cluster::of(3, &Setup { raft, trims: true, repins: false, ..setup(1, 1) })
+    })
+}
+
+fn copies(count: i32) -> PinOptions {
+    PinOptions { replication_factor_min: count, replication_factor_max: count, ..PinOptions::default() }
+}
+
+fn pin(cluster: &Cluster, options: PinOptions) {
+    cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), options)).await }).expect("pinned");
+    cluster.run(5);
+}
+
+fn unpin(cluster: &Cluster, item: u8) {
+    cluster.ask(0, move |c| async move { c.unpin(&cid(item)).await }).expect("unpinned");
+    cluster.run(5);
+}
+
+/// Pins and unpins the CID while the last peer is down. Returns what that peer has recorded after its return.
+fn miss(cluster: &mut Cluster, options: PinOptions) -> Pin {
+    cluster.change(2, Peer::stop);
+    cluster.run(60);
+    pin(cluster, options);
+    unpin(cluster, 1);
+    for item in 2..40 {
+        cluster.pin(0, item);
+        unpin(cluster, item);
+    }
+    cluster.change(2, Peer::start);
+    cluster.run(120);
+    let recorded = cluster.ask(2, |c| async move { c.removed_terms(vec![(cid(1), Owner::SHARED)]).await });
+    recorded.expect("an answer").remove(0).expect("a removal").pin
+}
+
+fn listed(cluster: &Cluster, number: usize) -> Removed {
+    let mut query = TrashQuery::default();
+    query.cid = Some(cid(1));
+    cluster.ask(number, |c| c.trash(query).try_concat()).expect("a list").remove(0)
+}
+
+#[test]
+fn a_peer_that_has_missed_a_renewal_restores_the_renewed_pin() {
+    for mut cluster in clusters() {
+        let now = cluster.peers[0].clock.now().wall.trunc_secs();
+        let [soon, later] = [3_600, 7_200].map(|secs| now.saturating_add(Duration::from_secs(secs)));
+        pin(&cluster, PinOptions { expire_at: soon, mode: PinMode::Direct, ..copies(1) });
+        assert_eq!(miss(&mut cluster, PinOptions { expire_at: later, ..copies(2) }).options.expire_at, soon);
+
+        let removed = listed(&cluster, 2);
+        cluster.ask(2, |c| async move { c.restore(removed, false).await }).expect("restored");
+        cluster.run(5);
+
+        let pin = cluster.stored(2, 1).expect("restored");
+        assert_eq!((pin.options.expire_at, pin.options.replication_factor_min, pin.max_depth), (later, 2, -1));
+    }
+}
+
+#[test]
+fn a_member_that_knows_only_an_earlier_request_does_not_change_the_trash() {
+    for mut cluster in clusters() {
+        pin(&cluster, copies(3));
+        unpin(&cluster, 1);
+        assert_eq!(miss(&mut cluster, copies(1)).options.replication_factor_min, 3);
+
+        assert_eq!(listed(&cluster, 0).pin.options.replication_factor_min, 1);
+    }
+}
