@@ -150,11 +150,12 @@ impl MainCluster {
     async fn remove_superseded(&self, path: &str, current: Cid) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
         let Some((_, latest)) = versions.first().filter(|(latest, _)| latest.cid == current) else { return Ok(()) };
-        let keep = latest.keep as usize;
+        let following = self.following(path)?;
+        // An import can have replaced the entry of the latest version.
+        let keep = following.terms().map_or(latest.keep, |terms| terms.keep.max(latest.keep)) as usize;
         if versions.len() <= keep {
             return Ok(());
         }
-        let following = self.following(path)?;
         let mut standings = Vec::new();
         let now = self.parts.clock.now().wall;
         for version in &versions {
