@@ -57,20 +57,24 @@ pub struct Standing {
     pub by: Option<PeerId>,
     /// When it was made.
     pub made: Timestamp,
-    /// Whether it can come from another cluster, whose numbers say nothing here.
-    pub is_foreign: bool,
+    /// Its number in the records. Without one, it can come from another cluster, whose numbers say nothing here.
+    pub recorded: Option<u64>,
     /// See [`replaced_only_by`].
     pub replaced_only_by: Option<PeerId>,
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
-/// ones are complete. A foreign one that was made before it is not later, whatever its number.
+/// ones are complete. The first is the current one. Any other is later only if the records agree, or else the times.
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
-        let is_later = |other: &&Standing| !other.is_foreign || other.made >= version.made;
-        let later = versions[..at].iter().filter(counts).filter(is_later);
+        let is_later = |other: &Standing| match other.recorded {
+            Some(_) => other.recorded >= version.recorded,
+            None => other.made >= version.made,
+        };
+        let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || is_later(other));
+        let later = later.map(|(_, other)| other).filter(counts);
         let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
         let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
         complete >= keep.max(1) || is_given_up
@@ -180,7 +184,7 @@ mod tests {
                 copies: *copies,
                 by,
                 made: Timestamp::ZERO,
-                is_foreign: false,
+                recorded: None,
                 replaced_only_by: by,
             })),
             keep,
@@ -194,12 +198,13 @@ mod tests {
             copies: Complete,
             by: one,
             made: Timestamp::from_unix(secs, 0),
-            is_foreign: true,
+            recorded: None,
             replaced_only_by: None,
         };
-        assert_eq!(superseded(&[Standing { is_foreign: false, ..made(0) }, made(1), made(2)], 2), [false; 3]);
-        let young =
-            |by| Standing { copies: Complete, by, made: Timestamp::ZERO, is_foreign: false, replaced_only_by: by };
+        assert_eq!(superseded(&[made(0), made(1), made(2)], 2), [false; 3]);
+        let recorded = |number| Standing { recorded: Some(number), ..made(0) };
+        assert_eq!(superseded(&[recorded(3), recorded(1), recorded(2), made(9)], 2), [false, false, false, true]);
+        let young = |by| Standing { copies: Complete, by, made: Timestamp::ZERO, recorded: None, replaced_only_by: by };
         let old = Standing { replaced_only_by: None, ..young(one) };
 
         assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);

@@ -11,7 +11,7 @@
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
-//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time is not known yet
+//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, at about this time
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
@@ -103,10 +103,23 @@ impl Following {
         self.records.contains_key(&self.key_of(version))
     }
 
-    /// Whether this version is known to come from this cluster. The numbers of others say nothing here.
+    /// Whether the entry of this version is known to come from this cluster.
     #[must_use]
     pub fn is_own(&self, version: Version) -> bool {
         self.keys_of(version.cid, version.number, version.by).next().is_some()
+    }
+
+    /// The highest number and the latest time with which this cluster has made a CID a version. An import can replace
+    /// those in its request.
+    #[must_use]
+    pub fn recorded(&self, cid: Cid) -> Option<(u64, Timestamp)> {
+        let (prefix, cid) = (self.key("made/"), cid.to_string());
+        let read = |key: &String| match Vec::from_iter(key.strip_prefix(&prefix)?.split('/'))[..] {
+            [number, of, _, secs, ..] if of == cid => Some((number.parse().ok()?, secs.parse().ok()?)),
+            _ => None,
+        };
+        let highest = self.records.keys().filter_map(read).reduce(|a: (u64, i64), b| (a.0.max(b.0), a.1.max(b.1)));
+        highest.map(|(number, secs)| (number, Timestamp::from_unix(secs, 0)))
     }
 
     /// The terms of the name, if it has any yet.
@@ -152,7 +165,7 @@ impl Following {
         let own = self.key(&format!("on/{}", origin.peer));
         let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
         let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
-        let asked = format!("{}start", self.prefix_of(version.cid, version.number, version.by));
+        let asked = format!("{}/start", self.key_of(Version { made_secs: now.unix_secs(), ..version }));
         let maker = version.by.map(PeerId::to_bytes);
         [vec![Edit::Record(own, Some(origin.line().into())), Edit::Record(asked, maker)], removed].concat()
     }

@@ -15,7 +15,7 @@ use cluster_core::pinset::follow::{self, Copies, Standing};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -98,7 +98,9 @@ impl MainCluster {
         let Some(latest) = versions.first().filter(|_| !following.is_stopped()) else { return Ok(()) };
         let terms = self.terms(path, &following, latest).await?;
         let mut late = identities(&versions);
-        late.retain(|version| following.has_other_terms(*version, terms));
+        // An import can have replaced the entry from which a new cluster would take the terms.
+        let replaced = Some(late[0]).filter(|version| latest.1.keep < terms.keep && !following.is_own(*version));
+        late.retain(|version| following.has_other_terms(*version, terms) || replaced == Some(*version));
         self.raise_versions(path, &late, terms, None).await
     }
 
@@ -151,7 +153,7 @@ impl MainCluster {
         let versions = self.followed.versions(path)?;
         let Some((_, latest)) = versions.first().filter(|(latest, _)| latest.cid == current) else { return Ok(()) };
         let following = self.following(path)?;
-        // An import can have replaced the entry of the latest version.
+        // An import can have replaced the entry of the latest version since the lookup began.
         let keep = following.terms().map_or(latest.keep, |terms| terms.keep.max(latest.keep)) as usize;
         if versions.len() <= keep {
             return Ok(());
@@ -159,11 +161,12 @@ impl MainCluster {
         let mut standings = Vec::new();
         let now = self.parts.clock.now().wall;
         for version in &versions {
+            let (recorded, made) = following.recorded(version.0.cid).unzip();
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
-                made: version.0.timestamp,
-                is_foreign: version.0.cid != current && !following.is_own(Version::of(&version.0, &version.1)),
+                made: made.unwrap_or(Timestamp::ZERO).max(version.0.timestamp),
+                recorded,
                 replaced_only_by: follow::replaced_only_by(version, now),
             });
         }

@@ -575,8 +575,8 @@ fn the_expiry_of_one_version_does_not_become_that_of_its_name_in_a_new_cluster()
 
 #[test]
 fn an_import_from_an_earlier_cluster_of_the_same_peers_unpins_no_younger_version() {
-    // Another CID, and the current one with a lower `keep`.
-    for (item, keep) in [(3, 2), (2, 1)] {
+    // The imported versions, the oldest first, and their `keep`.
+    for (items, keep) in [(&[3][..], 2), (&[2], 1), (&[1, 3], 2)] {
         let cluster = Cluster::of(3, &setup(2, 2));
         let long_ago = cluster.peers[0].clock.now().wall;
         cluster.run(60);
@@ -584,13 +584,18 @@ fn an_import_from_an_earlier_cluster_of_the_same_peers_unpins_no_younger_version
         point(&cluster, &[0, 1, 2], 2);
         assert_eq!(pinned(&cluster), [1, 2]);
 
-        let mut imported = Pin { cid: cid(item), timestamp: long_ago, ..cluster.stored(0, 2).expect("a version") };
-        Followed { keep, version: 9, by: Some(cluster.id(0)) }.set(&mut imported.options, PATH);
-        let edit = Edit::Request(Owner::followed(PATH), imported);
+        let import = |(item, version)| {
+            let mut pin = Pin { cid: cid(item), timestamp: long_ago, ..cluster.stored(0, 2).expect("a version") };
+            Followed { keep, version, by: Some(cluster.id(0)) }.set(&mut pin.options, PATH);
+            Edit::Request(Owner::followed(PATH), pin)
+        };
+        let edits = Vec::from_iter(items.iter().copied().zip(8..).map(import));
         let consensus = cluster.peers[0].consensus();
-        cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+        cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
 
-        assert_eq!(pinned(&cluster)[..2], [1, 2], "CID {item}");
+        assert_eq!(pinned(&cluster)[..2], [1, 2], "{items:?}");
+        let latest = Followed::of(&cluster.stored(0, 2).expect("pinned").options, PATH);
+        assert_eq!(latest.map(|entry| entry.keep), Some(2), "{items:?}");
     }
 }
 
