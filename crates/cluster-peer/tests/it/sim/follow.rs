@@ -596,6 +596,7 @@ fn an_import_from_an_earlier_cluster_of_the_same_peers_unpins_no_younger_version
         assert_eq!(pinned(&cluster)[..2], [1, 2], "{items:?}");
         let latest = Followed::of(&cluster.stored(0, 2).expect("pinned").options, PATH);
         assert_eq!(latest.map(|entry| entry.keep), Some(2), "{items:?}");
+        assert!((1..=2).all(|item| cluster.stored(0, item).is_some_and(|pin| pin.timestamp > long_ago)), "{items:?}");
     }
 }
 
