@@ -29,13 +29,22 @@ const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
 
+const LACKS_SHARDS: &str = "sharded content lacks the pins of some shards, and the cluster pins them again: collect \
+                            garbage when `ipfs-cluster-ctl health` does not name it any more, or unpin its root";
+
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
         let mut global = GlobalRepoGc::default();
+        // The reference and earlier builds would collect such shards.
+        let lacks_shards = self.sharding.audit().await.is_ok_and(|findings| !findings.missing.is_empty());
         // One peer after the other, as in the reference: if all peers collected garbage at once, none could serve
         // requests well.
         for peer in self.parts.consensus.peers().await? {
-            match self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await {
+            let collected = match lacks_shards {
+                true => Err(ClusterError::NotReady(LACKS_SHARDS).into()),
+                false => self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await,
+            };
+            match collected {
                 Ok(gc) => drop(global.peer_map.insert(peer, gc)),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => {}
                 Err(error) => {
@@ -92,10 +101,7 @@ impl MainCluster {
     async fn check_collectable(&self) -> Result<(), ClusterError> {
         self.wait_for_pinset().await?;
         if !self.sharding.audit().await?.missing.is_empty() {
-            return Err(ClusterError::NotReady(
-                "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
-                 `ipfs-cluster-ctl health` does not name it any more, or unpin its root",
-            ));
+            return Err(ClusterError::NotReady(LACKS_SHARDS));
         }
         Ok(())
     }
