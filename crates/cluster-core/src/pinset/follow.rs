@@ -131,6 +131,19 @@ pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pi
     pin
 }
 
+/// Gives a version the entries and the time of another request for its names and its CID, if that was made later. The
+/// higher number can be that of an import, and would make it pass for older than it is.
+pub fn keep_younger(version: &mut Pin, other: &Pin) {
+    let paths = |pin: &Pin| Vec::from_iter(Followed::all(&pin.options).map(|(path, _)| format!("{KEY_PREFIX}{path}")));
+    let keys = paths(version);
+    if keys.is_empty() || other.timestamp <= version.timestamp || keys != paths(other) {
+        return;
+    }
+    let entries = other.options.metadata.iter().flatten().filter(|(key, _)| keys.contains(key));
+    version.options.metadata.get_or_insert_default().extend(entries.map(|(key, entry)| (key.clone(), entry.clone())));
+    version.timestamp = other.timestamp;
+}
+
 /// A pin without its metadata about followed names.
 #[must_use]
 pub fn unfollowed(mut pin: Pin) -> Pin {

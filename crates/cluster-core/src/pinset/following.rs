@@ -103,11 +103,10 @@ impl Following {
         self.records.contains_key(&self.key_of(version))
     }
 
-    /// Whether the entry and the time of this version are known to come from this cluster.
+    /// Whether the entry of this version is known to come from this cluster.
     #[must_use]
     pub fn is_own(&self, version: Version) -> bool {
-        let secs = |key: &String| key.trim_end_matches("/start").rsplit('/').next()?.parse::<i64>().ok();
-        self.keys_of(version.cid, version.number, version.by).filter_map(secs).any(|secs| secs <= version.made_secs)
+        self.keys_of(version.cid, version.number, version.by).next().is_some()
     }
 
     /// The highest number and the latest time with which this cluster has made a CID a version. An import can replace

@@ -9,6 +9,7 @@ use super::step::Changes;
 use super::{Addition, Row, Space, Step, value_of};
 use crate::crdt::bridge::stamp::is_element;
 use crate::crdt::draft::page;
+use crate::pinset::follow;
 use bytes::Bytes;
 use cluster_types::follow::Followed;
 use cluster_types::pin_proto::count_allocations;
@@ -194,6 +195,7 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
     // The version of a followed name is known by its entry and its time, so both come from one request.
     let has_names = |other: &&Pin| Followed::all(&other.options).eq(Followed::all(&combined.options));
     combined.timestamp = pins.iter().find(has_names).unwrap_or(&combined).timestamp;
+    pins.iter().for_each(|other| follow::keep_younger(&mut combined, other));
     (combined != pin).then(|| (highest.height, marked(&combined, kind)))
 }
 

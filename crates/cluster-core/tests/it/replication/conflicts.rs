@@ -75,7 +75,7 @@ fn a_sharded_root_wins_against_a_direct_pin() {
 }
 
 #[test]
-fn concurrent_versions_of_a_name_combine_to_one_of_them() {
+fn concurrent_versions_of_a_name_combine_to_the_youngest() {
     let made = |by, number| {
         let mut pin = Pin { timestamp: Timestamp::from_unix(by as i64, 0), ..version("site", 0, 1) };
         Followed { keep: 1, version: number, by: Some(id(by)) }.set(&mut pin.options, "/ipns/a");
@@ -83,7 +83,8 @@ fn concurrent_versions_of_a_name_combine_to_one_of_them() {
     };
     for (higher, lower) in [(made(1, 2), made(2, 2)), (made(1, 2), made(2, 3)), (made(1, 3), made(2, 2))] {
         let pin = combined(&higher, &lower);
-        assert!([higher.to_proto(), lower.to_proto()].contains(&pin.to_proto()), "{pin:?}");
+        assert_eq!(pin.to_proto(), lower.to_proto(), "the one that was made last");
+        assert_eq!(combined(&lower, &higher).to_proto(), lower.to_proto());
     }
 }
 

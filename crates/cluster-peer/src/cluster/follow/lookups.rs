@@ -91,21 +91,16 @@ impl MainCluster {
         self.log_records(following.adopt(terms)).await.map(|()| terms)
     }
 
-    /// Gives the terms of a name to the versions that peers have made before they knew them, or that an import has replaced.
+    /// Gives the terms of a name to the versions that peers have made before they knew them.
     pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
         let following = self.following(path)?;
         let Some(latest) = versions.first().filter(|_| !following.is_stopped()) else { return Ok(()) };
         let terms = self.terms(path, &following, latest).await?;
-        // A new cluster has no records, and goes by what an import has left in the requests.
-        let is_replaced = |(pin, followed): &(Pin, Followed)| {
-            let is_older = following.recorded(pin.cid).is_some_and(|(_, made)| pin.timestamp < made);
-            let keeps_fewer = pin.cid == latest.0.cid && followed.keep < terms.keep;
-            (is_older || keeps_fewer) && !following.is_own(Version::of(pin, followed))
-        };
         let mut late = identities(&versions);
-        late.retain(|version| following.has_other_terms(*version, terms));
-        late.extend(versions.iter().filter(|it| is_replaced(it)).map(|(pin, followed)| Version::of(pin, followed)));
+        // An import can have replaced the entry from which a new cluster would take the terms.
+        let replaced = Some(late[0]).filter(|version| latest.1.keep < terms.keep && !following.is_own(*version));
+        late.retain(|version| following.has_other_terms(*version, terms) || replaced == Some(*version));
         self.raise_versions(path, &late, terms, None).await
     }
 

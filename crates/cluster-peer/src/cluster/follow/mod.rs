@@ -53,7 +53,7 @@ impl MainCluster {
         self.raise_versions(path, &earlier, terms, Some(terms.keep)).await
     }
 
-    /// Gives versions at least these terms and their recorded time, and exactly this `keep`, if there is one.
+    /// Gives versions at least these terms, and exactly this `keep`, if there is one.
     async fn raise_versions(
         &self,
         path: &str,
@@ -62,15 +62,12 @@ impl MainCluster {
         keep: Option<u32>,
     ) -> Result<(), ClusterError> {
         let owner = Owner::followed(path);
-        let following = self.following(path)?;
         for version in versions {
-            let recorded = following.recorded(version.cid).filter(|_| !following.is_own(*version));
             let decide = async |before: Requests| {
                 let mut after = before.clone();
                 follow::separate(&mut after);
                 let Some(request) = after.by_owner.get_mut(&owner) else { return Ok(Change::none(())) };
                 terms.raise(request, path);
-                request.timestamp = recorded.map_or(request.timestamp, |(_, made)| made.max(request.timestamp));
                 if let Some((entry, keep)) = Followed::of(&request.options, path).zip(keep) {
                     Followed { keep, ..entry }.set(&mut request.options, path);
                 }

@@ -596,8 +596,22 @@ fn an_import_from_an_earlier_cluster_of_the_same_peers_unpins_no_younger_version
         assert_eq!(pinned(&cluster)[..2], [1, 2], "{items:?}");
         let latest = Followed::of(&cluster.stored(0, 2).expect("pinned").options, PATH);
         assert_eq!(latest.map(|entry| entry.keep), Some(2), "{items:?}");
-        assert!((1..=2).all(|item| cluster.stored(0, item).is_some_and(|pin| pin.timestamp > long_ago)), "{items:?}");
     }
+}
+
+#[test]
+fn an_import_does_not_make_an_inherited_version_older() {
+    let cluster = Cluster::of(3, &setup(2, 2));
+    let import = |version, made| {
+        let mut pin = Pin { timestamp: Timestamp::from_unix(made, 0), ..Pin::new(cid(1), PinOptions::default()) };
+        Followed { keep: 2, version, by: None }.set(&mut pin.options, PATH);
+        cluster.ask(0, |c| async move { c.request(Owner::followed(PATH), pin, Purpose::Verbatim).await }).expect("set");
+    };
+    import(1, 2_000);
+    import(5, 1_000);
+
+    let pin = cluster.stored(0, 1).expect("pinned");
+    assert_eq!((pin.timestamp.unix_secs(), Followed::of(&pin.options, PATH).map(|it| it.version)), (2_000, Some(1)));
 }
 
 #[test]
