@@ -109,11 +109,15 @@ impl Following {
         self.keys_of(version.cid, version.number, version.by).next().is_some()
     }
 
-    /// The highest number and the latest time with which this cluster has made a CID a version. An import can replace
-    /// those in its request.
+    /// The number and the time with which this cluster has made the CID of a version one. An import can replace those in
+    /// its request.
     #[must_use]
-    pub fn recorded(&self, cid: Cid) -> Option<(u64, Timestamp)> {
-        let (prefix, cid) = (self.key("made/"), cid.to_string());
+    pub fn recorded(&self, version: Version) -> Option<(u64, Timestamp)> {
+        // Later records of its CID are then those of attempts that have failed.
+        if self.is_own(version) {
+            return Some((version.number, Timestamp::from_unix(version.made_secs, 0)));
+        }
+        let (prefix, cid) = (self.key("made/"), version.cid.to_string());
         let read = |key: &String| match Vec::from_iter(key.strip_prefix(&prefix)?.split('/'))[..] {
             [number, of, _, secs, ..] if of == cid => Some((number.parse().ok()?, secs.parse().ok()?)),
             _ => None,

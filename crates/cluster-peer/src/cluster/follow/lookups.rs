@@ -161,7 +161,7 @@ impl MainCluster {
         let mut standings = Vec::new();
         let now = self.parts.clock.now().wall;
         for version in &versions {
-            let (recorded, made) = following.recorded(version.0.cid).unzip();
+            let (recorded, made) = following.recorded(Version::of(&version.0, &version.1)).unzip();
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
