@@ -6,7 +6,7 @@ use crate::former::{self, List};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::{self, Replacements};
@@ -29,20 +29,17 @@ const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
 
-const LACKS_SHARDS: &str = "sharded content lacks the pins of some shards, and the cluster pins them again: collect \
-                            garbage when `ipfs-cluster-ctl health` does not name it any more, or unpin its root";
-
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
         let mut global = GlobalRepoGc::default();
-        // The reference and earlier builds would collect such shards.
-        let lacks_shards = self.sharding.audit().await.is_ok_and(|findings| !findings.missing.is_empty());
+        // The reference and earlier builds do not check that themselves.
+        let checked = self.check_collectable().await.map_err(RpcError::from);
         // One peer after the other, as in the reference: if all peers collected garbage at once, none could serve
         // requests well.
         for peer in self.parts.consensus.peers().await? {
-            let collected = match lacks_shards {
-                true => Err(ClusterError::NotReady(LACKS_SHARDS).into()),
-                false => self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await,
+            let collected = match checked.clone() {
+                Ok(()) => self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await,
+                Err(error) => Err(error),
             };
             match collected {
                 Ok(gc) => drop(global.peer_map.insert(peer, gc)),
@@ -101,7 +98,10 @@ impl MainCluster {
     async fn check_collectable(&self) -> Result<(), ClusterError> {
         self.wait_for_pinset().await?;
         if !self.sharding.audit().await?.missing.is_empty() {
-            return Err(ClusterError::NotReady(LACKS_SHARDS));
+            return Err(ClusterError::NotReady(
+                "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
+                 `ipfs-cluster-ctl health` does not name it any more, or unpin its root",
+            ));
         }
         Ok(())
     }
