@@ -64,13 +64,13 @@ pub struct Standing {
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
-/// ones are complete. The first is the current one. Any other is later only if the records agree, or else the times.
+/// ones are complete. The first is the current one. Any other is later only if the records or the times agree.
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
         let is_later = |other: &Standing| match other.recorded {
-            Some(_) => other.recorded >= version.recorded,
+            Some(_) => other.recorded >= version.recorded || other.made > version.made,
             None => other.made >= version.made,
         };
         let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || is_later(other));

@@ -109,20 +109,21 @@ impl Following {
         self.keys_of(version.cid, version.number, version.by).next().is_some()
     }
 
-    /// The number and the time with which this cluster has made the CID of a version one. An import can replace those in
-    /// its request.
+    /// The highest number and the latest time with which this cluster has made the CID of a version one. Its request can
+    /// have others: those of an import, or of a peer that has made it at the same time.
     #[must_use]
     pub fn recorded(&self, version: Version) -> Option<(u64, Timestamp)> {
-        // Later records of its CID are then those of attempts that have failed.
-        if self.is_own(version) {
-            return Some((version.number, Timestamp::from_unix(version.made_secs, 0)));
-        }
         let (prefix, cid) = (self.key("made/"), version.cid.to_string());
         let read = |key: &String| match Vec::from_iter(key.strip_prefix(&prefix)?.split('/'))[..] {
             [number, of, _, secs, ..] if of == cid => Some((number.parse().ok()?, secs.parse().ok()?)),
             _ => None,
         };
-        let highest = self.records.keys().filter_map(read).reduce(|a: (u64, i64), b| (a.0.max(b.0), a.1.max(b.1)));
+        let mut records: Vec<(u64, i64)> = self.records.keys().filter_map(read).collect();
+        if self.is_own(version) {
+            // Later ones are those of attempts that have failed.
+            records.retain(|(number, secs)| *number == version.number || *secs <= version.made_secs);
+        }
+        let highest = records.into_iter().reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)));
         highest.map(|(number, secs)| (number, Timestamp::from_unix(secs, 0)))
     }
 
@@ -310,6 +311,17 @@ mod tests {
         let edits = following.stop(seen);
         following.records.extend(edits.into_iter().filter_map(written));
         following.is_stopped()
+    }
+
+    #[test]
+    fn a_version_has_the_number_of_an_earlier_maker_but_not_that_of_a_later_attempt() {
+        let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        for made in [version(4, 100), version(2, 102), version(7, 160)] {
+            following.records.insert(following.key_of(made), Vec::new());
+        }
+
+        assert_eq!(following.recorded(version(2, 102)), Some((4, Timestamp::from_unix(102, 0))));
+        assert_eq!(following.recorded(version(9, 50)), Some((7, Timestamp::from_unix(160, 0))), "after an import");
     }
 
     #[test]
