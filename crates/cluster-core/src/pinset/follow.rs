@@ -48,6 +48,18 @@ pub fn replaced_only_by((pin, followed): &(Pin, Followed), now: Timestamp) -> Op
     followed.by.filter(|_| now.saturating_since(pin.timestamp) < CACHED_MAX)
 }
 
+/// When a version was made. A time that is more than a day ahead comes from a wrong clock, and counts as the earliest.
+#[must_use]
+pub fn made(version: &Pin, now: Timestamp) -> Timestamp {
+    if version.timestamp.saturating_since(now) > CACHED_MAX { Timestamp::ZERO } else { version.timestamp }
+}
+
+/// The time of a version that follows these. It is not before theirs, even if a clock is behind.
+#[must_use]
+pub fn time_after<'a>(versions: impl IntoIterator<Item = &'a Pin>, now: Timestamp) -> Timestamp {
+    versions.into_iter().map(|version| made(version, now)).fold(now, Timestamp::max)
+}
+
 /// What decides whether a version goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
@@ -55,25 +67,20 @@ pub struct Standing {
     pub copies: Copies,
     /// The peer that has made it.
     pub by: Option<PeerId>,
-    /// When it was made.
+    /// See [`made`].
     pub made: Timestamp,
-    /// Its number in the records. Without one, it can come from another cluster, whose numbers say nothing here.
-    pub recorded: Option<u64>,
     /// See [`replaced_only_by`].
     pub replaced_only_by: Option<PeerId>,
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
-/// ones are complete. The first is the current one. Any other is later only if the records or the times agree.
+/// ones are complete. The first is the current one. Any other is later only by both its number and its time: other
+/// clusters, and the sides of a partition, count by themselves.
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
-        let is_later = |other: &Standing| match other.recorded {
-            Some(_) => other.recorded >= version.recorded || other.made > version.made,
-            None => other.made >= version.made,
-        };
-        let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || is_later(other));
+        let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || other.made >= version.made);
         let later = later.map(|(_, other)| other).filter(counts);
         let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
         let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
@@ -119,12 +126,15 @@ pub fn separate(requests: &mut Requests) {
 
 /// Keeps the requests of names and of clients apart. `own` is the request that the owner has.
 ///
-/// A lookup or an import never shortens the life of a version: a client can have chosen that. And a client's request
+/// A lookup or an import never shortens the life of a version, which a client can have chosen, or makes it older. And a client's request
 /// stands for no name, even if it has copied the metadata of a version, because a lookup would remove it.
 #[must_use]
-pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pin>) -> Pin {
+pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pin>, now: Timestamp) -> Pin {
     match (owner.is_followed(), purpose.is_verbatim()) {
-        (true, true) => own.into_iter().for_each(|own| super::requests::outlive(&mut pin, own)),
+        (true, true) => {
+            own.into_iter().for_each(|own| super::requests::outlive(&mut pin, own));
+            own.filter(|own| !made(own, now).is_zero()).into_iter().for_each(|own| keep_younger(&mut pin, own));
+        }
         (false, false) => pin = unfollowed(pin),
         _ => {}
     }
@@ -133,7 +143,7 @@ pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pi
 
 /// Gives a version the entries and the time of another request for its names and its CID, if that was made later. The
 /// higher number can be that of an import, and would make it pass for older than it is.
-pub fn keep_younger(version: &mut Pin, other: &Pin) {
+pub(crate) fn keep_younger(version: &mut Pin, other: &Pin) {
     let paths = |pin: &Pin| Vec::from_iter(Followed::all(&pin.options).map(|(path, _)| format!("{KEY_PREFIX}{path}")));
     let keys = paths(version);
     if keys.is_empty() || other.timestamp <= version.timestamp || keys != paths(other) {
@@ -197,7 +207,6 @@ mod tests {
                 copies: *copies,
                 by,
                 made: Timestamp::ZERO,
-                recorded: None,
                 replaced_only_by: by,
             })),
             keep,
@@ -207,21 +216,22 @@ mod tests {
     #[test]
     fn the_versions_of_other_peers_replace_only_an_old_one() {
         let [one, other] = [(); 2].map(|()| Some(PeerId::random()));
-        let made = |secs| Standing {
-            copies: Complete,
-            by: one,
-            made: Timestamp::from_unix(secs, 0),
-            recorded: None,
-            replaced_only_by: None,
-        };
+        let made =
+            |secs| Standing { copies: Complete, by: one, made: Timestamp::from_unix(secs, 0), replaced_only_by: None };
         assert_eq!(superseded(&[made(0), made(1), made(2)], 2), [false; 3]);
-        let recorded = |number| Standing { recorded: Some(number), ..made(0) };
-        assert_eq!(superseded(&[recorded(3), recorded(1), recorded(2), made(9)], 2), [false, false, false, true]);
-        let young = |by| Standing { copies: Complete, by, made: Timestamp::ZERO, recorded: None, replaced_only_by: by };
+        let young = |by| Standing { copies: Complete, by, made: Timestamp::ZERO, replaced_only_by: by };
         let old = Standing { replaced_only_by: None, ..young(one) };
 
         assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);
         assert_eq!(superseded(&[young(other), Standing { copies: Unfetched, ..young(one) }], 1), [false, false]);
+    }
+
+    #[test]
+    fn a_new_version_is_not_older_than_the_others_unless_their_clock_was_far_ahead() {
+        let at = |secs| Timestamp::from_unix(secs, 0);
+        let after = |secs| time_after([&Pin { timestamp: at(secs), ..pin(1, "site") }], at(1_000));
+
+        assert_eq!([after(900), after(1_500), after(1_000_000)], [at(1_000), at(1_500), at(1_000)]);
     }
 
     #[test]

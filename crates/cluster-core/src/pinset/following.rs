@@ -11,7 +11,7 @@
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
-//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, at about this time
+//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time is not known yet
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
@@ -109,24 +109,6 @@ impl Following {
         self.keys_of(version.cid, version.number, version.by).next().is_some()
     }
 
-    /// The highest number and the latest time with which this cluster has made the CID of a version one. Its request can
-    /// have others: those of an import, or of a peer that has made it at the same time.
-    #[must_use]
-    pub fn recorded(&self, version: Version) -> Option<(u64, Timestamp)> {
-        let (prefix, cid) = (self.key("made/"), version.cid.to_string());
-        let read = |key: &String| match Vec::from_iter(key.strip_prefix(&prefix)?.split('/'))[..] {
-            [number, of, _, secs, ..] if of == cid => Some((number.parse().ok()?, secs.parse().ok()?)),
-            _ => None,
-        };
-        let mut records: Vec<(u64, i64)> = self.records.keys().filter_map(read).collect();
-        if self.is_own(version) {
-            // Later ones are those of attempts that have failed.
-            records.retain(|(number, secs)| *number == version.number || *secs <= version.made_secs);
-        }
-        let highest = records.into_iter().reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)));
-        highest.map(|(number, secs)| (number, Timestamp::from_unix(secs, 0)))
-    }
-
     /// The terms of the name, if it has any yet.
     #[must_use]
     pub fn terms(&self) -> Option<Terms> {
@@ -170,7 +152,7 @@ impl Following {
         let own = self.key(&format!("on/{}", origin.peer));
         let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
         let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
-        let asked = format!("{}/start", self.key_of(Version { made_secs: now.unix_secs(), ..version }));
+        let asked = format!("{}start", self.prefix_of(version.cid, version.number, version.by));
         let maker = version.by.map(PeerId::to_bytes);
         [vec![Edit::Record(own, Some(origin.line().into())), Edit::Record(asked, maker)], removed].concat()
     }
@@ -311,17 +293,6 @@ mod tests {
         let edits = following.stop(seen);
         following.records.extend(edits.into_iter().filter_map(written));
         following.is_stopped()
-    }
-
-    #[test]
-    fn a_version_has_the_number_of_an_earlier_maker_but_not_that_of_a_later_attempt() {
-        let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
-        for made in [version(4, 100), version(2, 102), version(7, 160)] {
-            following.records.insert(following.key_of(made), Vec::new());
-        }
-
-        assert_eq!(following.recorded(version(2, 102)), Some((4, Timestamp::from_unix(102, 0))));
-        assert_eq!(following.recorded(version(9, 50)), Some((7, Timestamp::from_unix(160, 0))), "after an import");
     }
 
     #[test]

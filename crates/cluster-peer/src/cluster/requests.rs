@@ -135,13 +135,14 @@ impl MainCluster {
         };
         let existing =
             before.pin().filter(|existing| replaces || existing.kind != PinType::Data).or_else(|| after.of(owner));
-        let pin = follow::as_request(owner, pin, purpose, after.by_owner.get(owner));
+        let pin = follow::as_request(owner, pin, purpose, after.by_owner.get(owner), now);
+        let earliest = follow::time_after(owner.is_followed().then_some(&pin), now);
         let mut pin = self.completed(owner, pin, purpose, existing.as_ref()).await?;
         if replaces {
             requests::replace(&mut after, &pin, names_copies);
         }
         if !purpose.is_verbatim() {
-            pin.timestamp = requests::free_time(&after, owner, now);
+            pin.timestamp = requests::free_time(&after, owner, earliest);
         }
         after.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), ..pin.clone() });
         requests::check_size(&after).map_err(invalid)?;

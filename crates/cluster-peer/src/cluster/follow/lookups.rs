@@ -15,7 +15,7 @@ use cluster_core::pinset::follow::{self, Copies, Standing};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -112,7 +112,7 @@ impl MainCluster {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
         let next = self.version_after(path, &versions, followed.keep)?;
-        let mut pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
+        let mut pin = follow::next_version(template, cid, path, next, self.time_after(&versions));
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);
         let version = Version::of(&pin, &next);
@@ -161,12 +161,10 @@ impl MainCluster {
         let mut standings = Vec::new();
         let now = self.parts.clock.now().wall;
         for version in &versions {
-            let (recorded, made) = following.recorded(Version::of(&version.0, &version.1)).unzip();
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
-                made: made.unwrap_or(Timestamp::ZERO).max(version.0.timestamp),
-                recorded,
+                made: follow::made(&version.0, now),
                 replaced_only_by: follow::replaced_only_by(version, now),
             });
         }

@@ -16,7 +16,7 @@ use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests};
+use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
 
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
@@ -37,7 +37,9 @@ impl MainCluster {
         }
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
-        self.version_after(&path, &self.followed.versions(&path)?, asked.keep)?.set(&mut pin.options, &path);
+        let versions = self.followed.versions(&path)?;
+        self.version_after(&path, &versions, asked.keep)?.set(&mut pin.options, &path);
+        pin.timestamp = self.time_after(&versions);
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
@@ -168,6 +170,10 @@ impl MainCluster {
             }
         }
         Ok(())
+    }
+
+    fn time_after(&self, versions: &[(Pin, Followed)]) -> Timestamp {
+        follow::time_after(versions.iter().map(|(pin, _)| pin), self.parts.clock.now().wall)
     }
 
     /// The entry of the version after these.

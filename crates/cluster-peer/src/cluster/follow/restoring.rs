@@ -48,9 +48,6 @@ impl MainCluster {
             let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             if is_present || source == Source::Outside && following.is_inherited() && !is_superseded {
-                if let Some((present, _)) = versions.iter().find(|(other, _)| other.cid == pin.cid) {
-                    follow::keep_younger(&mut pin, present);
-                }
                 continue;
             }
             if !versions.is_empty() || self.parts.connector.resolve(path).await.ok() != Some(pin.cid) {

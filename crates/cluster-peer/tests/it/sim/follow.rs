@@ -577,26 +577,50 @@ fn the_expiry_of_one_version_does_not_become_that_of_its_name_in_a_new_cluster()
 fn an_import_from_an_earlier_cluster_of_the_same_peers_unpins_no_younger_version() {
     // The imported versions, the oldest first, and their `keep`.
     for (items, keep) in [(&[3][..], 2), (&[2], 1), (&[1, 3], 2)] {
-        let cluster = Cluster::of(3, &setup(2, 2));
+        let cluster = Cluster::of(4, &setup(2, 2));
         let long_ago = cluster.peers[0].clock.now().wall;
+        cluster.net.partition(&[&[0, 1, 2].map(|number| cluster.id(number)), &[cluster.id(3)]]);
         cluster.run(60);
         follow_at(&cluster, 1, 2, Timestamp::ZERO);
         point(&cluster, &[0, 1, 2], 2);
         assert_eq!(pinned(&cluster), [1, 2]);
 
-        let import = |(item, version)| {
+        for (item, version) in items.iter().copied().zip(8..) {
             let mut pin = Pin { cid: cid(item), timestamp: long_ago, ..cluster.stored(0, 2).expect("a version") };
             Followed { keep, version, by: Some(cluster.id(0)) }.set(&mut pin.options, PATH);
-            Edit::Request(Owner::followed(PATH), pin)
-        };
-        let edits = Vec::from_iter(items.iter().copied().zip(8..).map(import));
-        let consensus = cluster.peers[0].consensus();
-        cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+            // A peer that was cut off has the import, so it is concurrent with the versions of the others.
+            let consensus = cluster.peers[3].consensus();
+            let edit = Edit::Request(Owner::followed(PATH), pin);
+            cluster.ask(3, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+        }
+        cluster.net.heal();
 
         assert_eq!(pinned(&cluster)[..2], [1, 2], "{items:?}");
         let latest = Followed::of(&cluster.stored(0, 2).expect("pinned").options, PATH);
         assert_eq!(latest.map(|entry| entry.keep), Some(2), "{items:?}");
     }
+}
+
+#[test]
+fn the_higher_numbers_of_one_side_of_a_partition_replace_no_younger_version() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    follow_at(&cluster, 1, 3, Timestamp::ZERO);
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    for (peers, items) in [(&[2][..], &[2, 3, 4][..]), (&[0, 1], &[5, 6])] {
+        for item in items {
+            point(&cluster, peers, *item);
+            cluster.run(180);
+        }
+    }
+    // More than a day passes, so the versions of any peer count.
+    cluster.peers.iter().for_each(|peer| peer.clock.set_ahead(2 * 86_400));
+    point(&cluster, &[2], 6);
+    cluster.run(1);
+    cluster.net.heal();
+    cluster.run(600);
+
+    assert_eq!([1, 2, 4, 5, 6].map(|item| cluster.stored(0, item).is_some()), [false, false, true, true, true]);
 }
 
 #[test]
