@@ -9,7 +9,7 @@ use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
-use cluster_types::follow::Followed;
+use cluster_types::follow::{Followed, KEY_PINNED_BEFORE};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinType, Purpose, Requests, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,10 @@ impl MainCluster {
     /// an export, and the shared one changes only if the list says that there was one.
     async fn log_listed_version(&self, pin: Pin) -> Result<Pin, ClusterError> {
         let cid = pin.cid;
-        let mut listed = Requests::shared(Pin { timestamp: self.parts.clock.now().wall, ..pin });
+        // The listed time is then that of another owner. A version without one replaces no other.
+        let is_shared = pin.options.metadata.iter().any(|all| all.contains_key(KEY_PINNED_BEFORE));
+        let timestamp = if is_shared { Timestamp::ZERO } else { pin.timestamp };
+        let mut listed = Requests::shared(Pin { timestamp, ..pin });
         follow::separate(&mut listed);
         for (owner, request) in listed.by_owner {
             match owner.is_followed() {

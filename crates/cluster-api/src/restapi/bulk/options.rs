@@ -34,7 +34,8 @@ impl Defaults {
         // The first of several values counts.
         pairs.extend(defaults.map(|(name, value)| (name.clone(), value.clone())).chain([exported]));
         let options = pin_query::options_from_query(&pairs, self.now).map_err(|error| error.to_string())?;
-        Ok(Pin { kind, reference, ..Pin::new(cid, options) })
+        let timestamp = first(&pairs, "timestamp").parse().unwrap_or(Timestamp::ZERO);
+        Ok(Pin { kind, reference, timestamp, ..Pin::new(cid, options) })
     }
 
     /// Whether a line replaces an option that the client has chosen. Clients always send a mode and factors.
@@ -85,6 +86,16 @@ mod tests {
         assert_eq!(preferred(&old.to_string(), "user-allocations="), [old]);
         assert_eq!(preferred(&old.to_string(), &format!("user-allocations={new}")), [new]);
         assert_eq!(preferred("eu-west", ""), []);
+    }
+
+    #[test]
+    fn only_the_version_of_a_name_keeps_its_time() {
+        let time = |key: &str| {
+            let fields = format!(r#""type":"pin","timestamp":"1970-01-01T00:01:00Z","metadata":{{"{key}":"keep=1"}}"#);
+            pin(&fields, "").0.timestamp
+        };
+
+        assert_eq!([time("follow:/ipns/a"), time("other")], [Timestamp::from_unix(60, 0), Timestamp::ZERO]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::{Content, Notes, Pairs, REQUESTS, pair, values};
 use crate::restapi::query::first;
 use cluster_types::PinType;
+use cluster_types::follow::KEY_PREFIX;
 
 /// The options that a line can have, in addition to `meta-KEY`. They are parameters of `POST /pins/{cid}`.
 const OPTIONS: [&str; 9] = [
@@ -91,6 +92,8 @@ pub(super) fn interpret(
 fn options(pairs: Pairs, key: &str, kind: &str, notes: &mut Notes) -> Result<Pairs, String> {
     let (mut options, has_mode) = (Pairs::new(), !first(&pairs, "mode").is_empty());
     let is_sharded = !matches!(PinType::from_word(kind), PinType::Data | PinType::Bad);
+    let is_version =
+        pairs.iter().any(|(name, _)| name.strip_prefix("meta-").is_some_and(|key| key.starts_with(KEY_PREFIX)));
     for (name, value) in pairs {
         match name.as_str() {
             _ if name.starts_with("meta-") => options.push((name, value)),
@@ -103,6 +106,8 @@ fn options(pairs: Pairs, key: &str, kind: &str, notes: &mut Notes) -> Result<Pai
             // Where an export says that the content was. Other programs can mean something else by this column.
             "allocations" if value.split(',').all(is_peer) => options.push((name, value)),
             REQUESTS if value.starts_with('{') => options.push((name, value)),
+            // It orders the versions of a followed name.
+            "timestamp" if is_version => options.push((name, value)),
             other if DERIVED.contains(&other) && (kind == "pin" || is_sharded) => {}
             other if is_option(other) => options.push((other.to_owned(), values::option(other, value)?)),
             other => notes.ignore(other),
