@@ -48,16 +48,16 @@ pub fn replaced_only_by((pin, followed): &(Pin, Followed), now: Timestamp) -> Op
     followed.by.filter(|_| now.saturating_since(pin.timestamp) < CACHED_MAX)
 }
 
-/// When a version was made. A time that is more than a day ahead comes from a wrong clock, and counts as the earliest.
-#[must_use]
-pub fn made(version: &Pin, now: Timestamp) -> Timestamp {
-    if version.timestamp.saturating_since(now) > CACHED_MAX { Timestamp::ZERO } else { version.timestamp }
+/// Whether the time of a version is more than a day ahead. A wrong clock must not set the time of all later ones.
+fn is_far_ahead(version: &Pin, now: Timestamp) -> bool {
+    version.timestamp.saturating_since(now) > CACHED_MAX
 }
 
 /// The time of a version that follows these. It is not before theirs, even if a clock is behind.
 #[must_use]
 pub fn time_after<'a>(versions: impl IntoIterator<Item = &'a Pin>, now: Timestamp) -> Timestamp {
-    versions.into_iter().map(|version| made(version, now)).fold(now, Timestamp::max)
+    let believed = versions.into_iter().filter(|version| !is_far_ahead(version, now));
+    believed.map(|version| version.timestamp).fold(now, Timestamp::max)
 }
 
 /// What decides whether a version goes.
@@ -67,7 +67,7 @@ pub struct Standing {
     pub copies: Copies,
     /// The peer that has made it.
     pub by: Option<PeerId>,
-    /// See [`made`].
+    /// When it was made.
     pub made: Timestamp,
     /// See [`replaced_only_by`].
     pub replaced_only_by: Option<PeerId>,
@@ -80,7 +80,9 @@ pub struct Standing {
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
-        let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || other.made >= version.made);
+        let is_younger =
+            |other: &Standing| other.made > version.made || (other.made, other.by) == (version.made, version.by);
+        let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || is_younger(other));
         let later = later.map(|(_, other)| other).filter(counts);
         let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
         let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
@@ -133,7 +135,7 @@ pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pi
     match (owner.is_followed(), purpose.is_verbatim()) {
         (true, true) => {
             own.into_iter().for_each(|own| super::requests::outlive(&mut pin, own));
-            own.filter(|own| !made(own, now).is_zero()).into_iter().for_each(|own| keep_younger(&mut pin, own));
+            own.filter(|own| !is_far_ahead(own, now)).into_iter().for_each(|own| keep_younger(&mut pin, own));
         }
         (false, false) => pin = unfollowed(pin),
         _ => {}
@@ -219,6 +221,8 @@ mod tests {
         let made =
             |secs| Standing { copies: Complete, by: one, made: Timestamp::from_unix(secs, 0), replaced_only_by: None };
         assert_eq!(superseded(&[made(0), made(1), made(2)], 2), [false; 3]);
+        assert_eq!(superseded(&[made(1), Standing { by: other, ..made(1) }, made(1)], 2), [false; 3]);
+        assert_eq!(superseded(&[made(1); 3], 2), [false, false, true]);
         let young = |by| Standing { copies: Complete, by, made: Timestamp::ZERO, replaced_only_by: by };
         let old = Standing { replaced_only_by: None, ..young(one) };
 

@@ -164,7 +164,7 @@ impl MainCluster {
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
-                made: follow::made(&version.0, now),
+                made: version.0.timestamp,
                 replaced_only_by: follow::replaced_only_by(version, now),
             });
         }
