@@ -97,7 +97,9 @@ fn proc_a_peer_of_the_reference_keeps_its_copy_until_the_new_holder_has_one() {
     peers.iter().for_each(|peer| can_choose(peer, 3));
     let item = cid(1).to_string();
     places.iter().for_each(|place| place.kubo.world().refuse_pins = Some("not found".into()));
-    assert_eq!(reference.ctl(&["pin", "add", "--wait", "--wait-limit", "1", &item]).code, 0);
+    // `--wait` would end with the first error of another peer.
+    assert_eq!(reference.ctl(&["pin", "add", "--no-status", &item]).code, 0);
+    until(&reference, &["status", "--local", &item], |status| status.contains(": PINNED"));
     until(&peers[0], &["pin", "ls"], |pins| pins.contains(&item));
 
     let moved = peers[0].ctl(&["pin", "add", "-n", "moved", "-r", "1", "--allocations", &places[0].id, &item]);
