@@ -28,6 +28,10 @@ pub(super) fn cid(number: u8) -> Cid {
     Cid::from_bytes(&bytes).expect("a CID")
 }
 
+pub(super) fn copies(count: i32) -> PinOptions {
+    PinOptions { replication_factor_min: count, replication_factor_max: count, ..PinOptions::default() }
+}
+
 impl Cluster {
     pub(super) fn of(count: usize, setup: &Setup) -> Self {
         Self::with(vec![setup.clone(); count])

@@ -1,6 +1,6 @@
 //! Several owners want one CID, with raft and with crdt.
 
-use super::cluster::{Cluster, cid};
+use super::cluster::{Cluster, cid, copies};
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::Pins as _;
@@ -18,10 +18,6 @@ fn clusters() -> impl Iterator<Item = Cluster> {
         println!("raft: {}", raft.is_some());
         Cluster::of(3, &Setup { raft, repins: false, ..setup(1, 1) })
     })
-}
-
-fn copies(count: i32) -> PinOptions {
-    PinOptions { replication_factor_min: count, replication_factor_max: count, ..PinOptions::default() }
 }
 
 impl Cluster {

@@ -1,6 +1,6 @@
 //! The trash of a cluster in which a peer has missed changes.
 
-use super::cluster::{Cluster, cid};
+use super::cluster::{Cluster, cid, copies};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Accounts as _, Pins as _};
@@ -18,10 +18,6 @@ fn clusters() -> impl Iterator<Item = Cluster> {
         println!("raft: {}", raft.is_some());
         Cluster::of(3, &Setup { raft, trims: true, repins: false, ..setup(1, 1) })
     })
-}
-
-fn copies(count: i32) -> PinOptions {
-    PinOptions { replication_factor_min: count, replication_factor_max: count, ..PinOptions::default() }
 }
 
 fn pin(cluster: &Cluster, options: PinOptions) {

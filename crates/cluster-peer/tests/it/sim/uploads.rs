@@ -99,7 +99,9 @@ impl Uploads {
     pub(super) fn check_parts(&self, pins: &BTreeMap<Cid, Pin>, holders: impl Fn(&Cid) -> usize) -> Result<(), String> {
         let lacks_holders = |shard: &Pin| holders(&shard.cid) < shard.options.replication_factor_min.max(1) as usize;
         let mut staying = Vec::new();
-        for list in pins.values().filter(|pin| pin.kind == PinType::ClusterDag) {
+        // If no client has heard of a list, its upload has ended before it asked for the root.
+        let was_offered = |list: &&Pin| self.lists.lock().contains_key(&list.cid);
+        for list in pins.values().filter(|pin| pin.kind == PinType::ClusterDag).filter(was_offered) {
             let winner = list.reference.and_then(|root| pins.get(&root)).filter(|root| root.kind == PinType::Meta);
             let Some(winner) = winner.filter(|winner| winner.reference != Some(list.cid)) else { continue };
             let parts = self.parts(winner);
