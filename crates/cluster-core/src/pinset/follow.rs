@@ -60,6 +60,14 @@ pub fn time_after<'a>(versions: impl IntoIterator<Item = &'a Pin>, now: Timestam
     believed.map(|version| version.timestamp).fold(now, Timestamp::max)
 }
 
+/// Whether this content is the latest of these versions, which are in the order of their numbers, and also the youngest.
+/// If a name resolves to any other, that needs a new version to count as later than all of them.
+#[must_use]
+pub fn is_latest(cid: Cid, versions: &[(Pin, Followed)], now: Timestamp) -> bool {
+    let Some(((latest, _), others)) = versions.split_first() else { return false };
+    latest.cid == cid && others.iter().all(|(other, _)| other.timestamp <= latest.timestamp || is_far_ahead(other, now))
+}
+
 /// What decides whether a version goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
@@ -96,7 +104,9 @@ pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
 #[must_use]
 pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, now: Timestamp) -> Pin {
     let mut pin = Pin { cid, timestamp: now, ..unfollowed(template.clone()) };
-    pin.options.pin_update = Some(template.cid);
+    if cid != template.cid {
+        pin.options.pin_update = Some(template.cid);
+    }
     followed.set(&mut pin.options, path);
     pin
 }
@@ -128,8 +138,9 @@ pub fn separate(requests: &mut Requests) {
 
 /// Keeps the requests of names and of clients apart. `own` is the request that the owner has.
 ///
-/// A lookup or an import never shortens the life of a version, which a client can have chosen, or makes it older. And a client's request
-/// stands for no name, even if it has copied the metadata of a version, because a lookup would remove it.
+/// A lookup or an import never shortens the life of a version, which a client can have chosen, or makes it older. And
+/// a client's request stands for no name, even if it has copied the metadata of a version, because a lookup would remove
+/// it.
 #[must_use]
 pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pin>, now: Timestamp) -> Pin {
     match (owner.is_followed(), purpose.is_verbatim()) {

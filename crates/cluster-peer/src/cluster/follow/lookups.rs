@@ -106,7 +106,8 @@ impl MainCluster {
 
     async fn pin_version(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
-        let Some((latest, followed)) = versions.first().filter(|(latest, _)| latest.cid != cid) else { return Ok(()) };
+        let is_latest = follow::is_latest(cid, &versions, self.parts.clock.now().wall);
+        let Some((latest, followed)) = versions.first().filter(|_| !is_latest) else { return Ok(()) };
         let template = versions.iter().map(|(pin, _)| pin).find(|pin| follow::is_exclusive(pin)).unwrap_or(latest);
         if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
@@ -130,7 +131,7 @@ impl MainCluster {
         };
         if let Some(logged) = self.pin_log.change_all([cid, template.cid], decide).await? {
             self.noted(logged);
-            tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
+            tracing::info!(path, %cid, version = next.version, "a followed name has a new version");
         }
         Ok(self.parts.consensus.wait_for_sync().await?)
     }

@@ -624,6 +624,25 @@ fn the_higher_numbers_of_one_side_of_a_partition_replace_no_younger_version() {
 }
 
 #[test]
+fn the_current_version_becomes_later_than_one_with_a_lower_number_and_a_later_time() {
+    let cluster = Cluster::of(3, &setup(2, 2));
+    follow_at(&cluster, 1, 2, Timestamp::ZERO);
+    let first = cluster.stored(0, 1).expect("a version");
+    follow_at(&cluster, 2, 2, Timestamp::ZERO);
+    let edit = Edit::Request(Owner::followed(PATH), Pin { timestamp: in_a_minute(&cluster), ..first });
+    let consensus = cluster.peers[0].consensus();
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+
+    assert_eq!(pinned(&cluster), [1, 2]);
+    let current = cluster.stored(0, 2);
+    assert_eq!(pinned(&cluster), [1, 2]);
+    assert_eq!(cluster.stored(0, 2), current, "one new version is enough");
+
+    point(&cluster, &[0, 1, 2], 3);
+    assert_eq!(pinned(&cluster), [2, 3]);
+}
+
+#[test]
 fn an_import_does_not_make_an_inherited_version_older() {
     let cluster = Cluster::of(3, &setup(2, 2));
     let import = |version, made| {

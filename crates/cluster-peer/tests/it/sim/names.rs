@@ -141,6 +141,8 @@ impl Name {
             Some(_) if is_followed && is_for_good && !has_previous => "keeps too little",
             _ => return Ok(()),
         };
+        let entry = |item| Some((item, version(item)?.timestamp, Followed::of(&version(item)?.options, PATH)?));
+        let versions = Vec::from_iter(versions.into_iter().filter_map(entry));
         Err(format!("the name {fault}: it has the versions {versions:?} after {calls:?}"))
     }
 
