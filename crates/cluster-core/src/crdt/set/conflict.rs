@@ -175,6 +175,9 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
     versions.sort_by_key(|version| Reverse((version.height, &version.value)));
     // The reference does not remove the versions that it replaces: all below one of its elements count as replaced.
     versions.truncate(versions.iter().position(|version| is_element(version)).map_or(usize::MAX, |at| at + 1));
+    // An author has seen its own versions. The change of a third peer can bring the new one before the removal of the old.
+    let mut heights = BTreeMap::new();
+    versions.retain(|version| *heights.entry(version.dot.author).or_insert(version.height) == version.height);
     let [highest, others @ ..] = &versions[..] else { return None };
     if others.iter().all(|other| other.value == highest.value) {
         return None;
@@ -222,4 +225,27 @@ fn is_moved_by_reference(cid: Cid, row: &Row) -> bool {
         is_element(addition) && addition.height > others.height() && has_moved && rest == before
     };
     is_distinct && shared.iter().all(is_move)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Author, Dot};
+    use super::*;
+    use cluster_testkit::contract::{cid, pin};
+    use cluster_types::Timestamp;
+
+    #[test]
+    fn a_version_is_not_combined_with_an_earlier_one_of_its_author() {
+        let version = |author: &str, height, expire_at| {
+            let mut pin = pin(1, "photo");
+            pin.options.expire_at = expire_at;
+            let dot = Dot { author: Author::of([author.as_bytes()]), counter: height };
+            Addition { dot, height, owner: Some(Owner::SHARED), value: value_of(pin.cid, &pin.to_proto()) }
+        };
+        let shortened = version("one", 2, Timestamp::from_unix(9, 0));
+        let with = |author| combination(cid(1), vec![&version(author, 1, Timestamp::ZERO), &shortened], Kind::Shared);
+
+        assert!(with("one").is_none());
+        assert!(with("other").is_some());
+    }
 }
