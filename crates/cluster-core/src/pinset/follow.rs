@@ -4,6 +4,7 @@ use super::following::Version;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
+use std::cmp::Ordering;
 use std::time::Duration;
 
 /// A version that nobody has fetched is given up when it has this many successors.
@@ -49,15 +50,14 @@ pub fn replaced_only_by((pin, followed): &(Pin, Followed), now: Timestamp) -> Op
 }
 
 /// Whether the time of a version is more than a day ahead. A wrong clock must not set the time of all later ones.
-fn is_far_ahead(version: &Pin, now: Timestamp) -> bool {
-    version.timestamp.saturating_since(now) > CACHED_MAX
+fn is_far_ahead(made: Timestamp, now: Timestamp) -> bool {
+    made.saturating_since(now) > CACHED_MAX
 }
 
-/// The time of a version that follows these. It is not before theirs, even if a clock is behind.
+/// The time of a version that follows those with these times. It is not before them, even if a clock is behind.
 #[must_use]
-pub fn time_after<'a>(versions: impl IntoIterator<Item = &'a Pin>, now: Timestamp) -> Timestamp {
-    let believed = versions.into_iter().filter(|version| !is_far_ahead(version, now));
-    believed.map(|version| version.timestamp).fold(now, Timestamp::max)
+pub fn time_after(times: impl IntoIterator<Item = Timestamp>, now: Timestamp) -> Timestamp {
+    times.into_iter().filter(|made| !is_far_ahead(*made, now)).fold(now, Timestamp::max)
 }
 
 /// Whether this content is the latest of these versions, which are in the order of their numbers, and also the youngest.
@@ -65,7 +65,8 @@ pub fn time_after<'a>(versions: impl IntoIterator<Item = &'a Pin>, now: Timestam
 #[must_use]
 pub fn is_latest(cid: Cid, versions: &[(Pin, Followed)], now: Timestamp) -> bool {
     let Some(((latest, _), others)) = versions.split_first() else { return false };
-    latest.cid == cid && others.iter().all(|(other, _)| other.timestamp <= latest.timestamp || is_far_ahead(other, now))
+    let mut times = others.iter().map(|(other, _)| other.timestamp);
+    latest.cid == cid && times.all(|made| made <= latest.timestamp || is_far_ahead(made, now))
 }
 
 /// What decides whether a version goes.
@@ -75,6 +76,8 @@ pub struct Standing {
     pub copies: Copies,
     /// The peer that has made it.
     pub by: Option<PeerId>,
+    /// Its number. Versions that were made at once share one.
+    pub number: u64,
     /// When it was made.
     pub made: Timestamp,
     /// See [`replaced_only_by`].
@@ -82,16 +85,19 @@ pub struct Standing {
 }
 
 /// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
-/// ones are complete. The first is the current one. Any other is later only by both its number and its time: other
-/// clusters, and the sides of a partition, count by themselves.
+/// ones are complete. The first is the current one. Any other is later only by its time, and if its number is not lower:
+/// other clusters, and the sides of a partition, count by themselves, and clocks can be wrong.
 #[must_use]
 pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     let decide = |(at, version): (usize, &Standing)| {
         let counts = |later: &&Standing| version.replaced_only_by.is_none_or(|only| later.by == Some(only));
-        let is_younger =
-            |other: &Standing| other.made > version.made || (other.made, other.by) == (version.made, version.by);
-        let later = versions[..at].iter().enumerate().filter(|(at, other)| *at == 0 || is_younger(other));
-        let later = later.map(|(_, other)| other).filter(counts);
+        let is_later = |(place, other): &(usize, &Standing)| match other.made.cmp(&version.made) {
+            _ if at == 0 || *place == 0 => *place < at,
+            Ordering::Greater => other.number >= version.number,
+            Ordering::Equal => *place < at && other.by == version.by,
+            Ordering::Less => false,
+        };
+        let later = versions.iter().enumerate().filter(is_later).map(|(_, other)| other).filter(counts);
         let complete = later.clone().filter(|later| later.copies == Copies::Complete).count();
         let is_given_up = version.copies == Copies::Unfetched && (complete > 0 || later.count() >= UNFETCHED_MAX);
         complete >= keep.max(1) || is_given_up
@@ -146,7 +152,7 @@ pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pi
     match (owner.is_followed(), purpose.is_verbatim()) {
         (true, true) => {
             own.into_iter().for_each(|own| super::requests::outlive(&mut pin, own));
-            own.filter(|own| !is_far_ahead(own, now)).into_iter().for_each(|own| keep_younger(&mut pin, own));
+            own.filter(|own| !is_far_ahead(own.timestamp, now)).into_iter().for_each(|own| keep_younger(&mut pin, own));
         }
         (false, false) => pin = unfollowed(pin),
         _ => {}
@@ -219,6 +225,7 @@ mod tests {
             &Vec::from_iter(versions.iter().map(|copies| Standing {
                 copies: *copies,
                 by,
+                number: 1,
                 made: Timestamp::ZERO,
                 replaced_only_by: by,
             })),
@@ -226,15 +233,25 @@ mod tests {
         )
     }
 
+    fn made(number: u64, secs: i64) -> Standing {
+        Standing { copies: Complete, by: None, number, made: Timestamp::from_unix(secs, 0), replaced_only_by: None }
+    }
+
+    #[test]
+    fn a_version_is_later_by_its_time_unless_its_number_is_lower() {
+        let of_other = Standing { by: Some(PeerId::random()), ..made(2, 1) };
+
+        assert_eq!(superseded(&[made(3, 0), made(2, 1), made(1, 2)], 2), [false; 3]);
+        assert_eq!(superseded(&[made(3, 1), of_other, made(1, 1)], 2), [false; 3]);
+        assert_eq!(superseded(&[made(3, 1), made(2, 1), made(1, 1)], 2), [false, false, true]);
+        assert_eq!(superseded(&[made(2, 3), made(1, 1), made(1, 2)], 2), [false, true, false]);
+        assert_eq!(superseded(&[made(1, 1), made(1, 2)], 1), [false, true], "the current one stays");
+    }
+
     #[test]
     fn the_versions_of_other_peers_replace_only_an_old_one() {
         let [one, other] = [(); 2].map(|()| Some(PeerId::random()));
-        let made =
-            |secs| Standing { copies: Complete, by: one, made: Timestamp::from_unix(secs, 0), replaced_only_by: None };
-        assert_eq!(superseded(&[made(0), made(1), made(2)], 2), [false; 3]);
-        assert_eq!(superseded(&[made(1), Standing { by: other, ..made(1) }, made(1)], 2), [false; 3]);
-        assert_eq!(superseded(&[made(1); 3], 2), [false, false, true]);
-        let young = |by| Standing { copies: Complete, by, made: Timestamp::ZERO, replaced_only_by: by };
+        let young = |by| Standing { by, replaced_only_by: by, ..made(1, 0) };
         let old = Standing { replaced_only_by: None, ..young(one) };
 
         assert_eq!(superseded(&[young(other), young(other), young(one), old], 1), [false, true, false, true]);
@@ -244,7 +261,7 @@ mod tests {
     #[test]
     fn a_new_version_is_not_older_than_the_others_unless_their_clock_was_far_ahead() {
         let at = |secs| Timestamp::from_unix(secs, 0);
-        let after = |secs| time_after([&Pin { timestamp: at(secs), ..pin(1, "site") }], at(1_000));
+        let after = |secs| time_after([at(secs)], at(1_000));
 
         assert_eq!([after(900), after(1_500), after(1_000_000)], [at(1_000), at(1_500), at(1_000)]);
     }

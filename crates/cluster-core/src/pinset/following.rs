@@ -6,12 +6,13 @@
 //!                                also be stored without the peer
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
+//! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
-//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time is not known yet
+//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time can still move
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
@@ -21,6 +22,7 @@
 //! No version is removed for the lack of a record.
 
 use super::digest::short_hash;
+use super::follow::time_after;
 use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
@@ -28,6 +30,9 @@ use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
+
+const LAST_NUMBER: &str = "last";
+const LAST_TIME: &str = "last/made";
 
 /// What tells a version from all others, also from one with the same number that another peer or attempt has made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +87,14 @@ impl Following {
     /// The number of the version after these. None is used twice, because an old export can bring a version back.
     #[must_use]
     pub fn next_number(&self, versions: &[Version]) -> u64 {
-        versions.iter().map(|version| version.number).fold(self.last_removed(), u64::max).saturating_add(1)
+        versions.iter().map(|version| version.number).fold(self.highest(LAST_NUMBER), u64::max).saturating_add(1)
+    }
+
+    /// The time of the version after these. It also follows the removed ones, which can come back.
+    #[must_use]
+    pub fn next_time(&self, versions: &[Version], now: Timestamp) -> Timestamp {
+        let times = versions.iter().map(|version| version.made_secs).chain(self.highest(LAST_TIME).try_into());
+        time_after(times.map(|secs| Timestamp::from_unix(secs, 0)), now)
     }
 
     /// Whether the path stands for its versions alone. Without any, its unpin must not remove the pin of somebody else.
@@ -144,10 +156,10 @@ impl Following {
 
     /// The edits by which a client follows the name, before it sets this version.
     #[must_use]
-    pub fn start(&self, version: Version, now: Timestamp) -> Vec<Edit> {
+    pub fn start(&self, version: Version) -> Vec<Edit> {
         // A start in the same second as the last one must not be taken for it.
         let earlier = self.starts().flat_map(|(_, on)| origins(on));
-        let secs = earlier.map(|on| on.secs.saturating_add(1)).fold(now.unix_secs(), i64::max);
+        let secs = earlier.map(|on| on.secs.saturating_add(1)).fold(version.made_secs, i64::max);
         let origin = Origin { secs, ..Origin::of(version) };
         let own = self.key(&format!("on/{}", origin.peer));
         let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
@@ -163,7 +175,7 @@ impl Following {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
         let keys = self.starts().map(|(key, _)| key.clone()).chain([self.key("plain")]);
         let removed = keys.map(|key| Edit::Record(key, None));
-        let last = self.note_removed(seen.iter().map(|version| version.number).max().unwrap_or(0));
+        let last = self.note_removed(seen);
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).chain(last).collect()
     }
 
@@ -187,20 +199,26 @@ impl Following {
         keys.map(|key| Edit::Record(key.clone(), None)).collect()
     }
 
-    /// The edits after the version with this entry was removed from a CID, by a client or by its expiry.
+    /// The edits after a client or an expiry has removed a version. Its time can be that of another request for its CID.
     #[must_use]
-    pub fn forget_entry(&self, cid: Cid, followed: &Followed) -> Vec<Edit> {
-        let made = self.keys_of(cid, followed.version, followed.by);
-        made.map(|key| Edit::Record(key.clone(), None)).chain(self.note_removed(followed.version)).collect()
+    pub fn forget_entry(&self, version: Version) -> Vec<Edit> {
+        let made = self.keys_of(version.cid, version.number, version.by);
+        made.map(|key| Edit::Record(key.clone(), None)).chain(self.note_removed(&[version])).collect()
     }
 
-    fn last_removed(&self) -> u64 {
-        let last = self.records.get(&self.key("last"));
-        last.and_then(|number| str::from_utf8(number).ok()?.parse().ok()).unwrap_or(0)
+    fn highest(&self, name: &str) -> u64 {
+        let record = self.records.get(&self.key(name));
+        record.and_then(|number| str::from_utf8(number).ok()?.parse().ok()).unwrap_or(0)
     }
 
-    fn note_removed(&self, number: u64) -> Option<Edit> {
-        (number > self.last_removed()).then(|| Edit::Record(self.key("last"), Some(number.to_string().into())))
+    fn note_removed(&self, versions: &[Version]) -> Vec<Edit> {
+        let number = versions.iter().map(|version| version.number).max();
+        let secs = versions.iter().filter_map(|version| version.made_secs.try_into().ok()).max();
+        let raise = |(name, value): (&str, Option<u64>)| {
+            let higher = value.filter(|value| *value > self.highest(name))?;
+            Some(Edit::Record(self.key(name), Some(higher.to_string().into())))
+        };
+        [(LAST_NUMBER, number), (LAST_TIME, secs)].into_iter().filter_map(raise).collect()
     }
 
     /// The edit by which a version gets later changes of these terms, also if it is made at the same time.
@@ -279,20 +297,34 @@ mod tests {
         Version { cid: Cid(Default::default()), number, by: None, made_secs }
     }
 
+    fn written(edit: Edit) -> Option<(String, Vec<u8>)> {
+        match edit {
+            Edit::Record(key, Some(value)) => Some((key, value)),
+            _ => None,
+        }
+    }
+
     /// Whether the name is stopped after these starts, and a stop that has not seen their records.
     fn is_stopped(started: &[Version], seen: &[Version]) -> bool {
         let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
-        let written = |edit| match edit {
-            Edit::Record(key, Some(value)) => Some((key, value)),
-            _ => None,
-        };
         for version in started {
-            let edits = following.start(*version, Timestamp::from_unix(version.made_secs, 0));
+            let edits = following.start(*version);
             following.records.extend(edits.into_iter().filter_map(written));
         }
         let edits = following.stop(seen);
         following.records.extend(edits.into_iter().filter_map(written));
         following.is_stopped()
+    }
+
+    #[test]
+    fn a_new_version_follows_a_removed_one_by_its_number_and_its_time() {
+        let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        for removed in [version(4, 700), version(2, 300)] {
+            following.records.extend(following.forget_entry(removed).into_iter().filter_map(written));
+        }
+
+        let time = following.next_time(&[version(1, 200)], Timestamp::from_unix(100, 0));
+        assert_eq!((following.next_number(&[version(1, 200)]), time.unix_secs()), (5, 700));
     }
 
     #[test]

@@ -136,7 +136,8 @@ impl MainCluster {
         let existing =
             before.pin().filter(|existing| replaces || existing.kind != PinType::Data).or_else(|| after.of(owner));
         let pin = follow::as_request(owner, pin, purpose, after.by_owner.get(owner), now);
-        let earliest = follow::time_after(owner.is_followed().then_some(&pin), now);
+        // The version of a name has got its time together with its number.
+        let earliest = if owner.is_followed() { pin.timestamp } else { now };
         let mut pin = self.completed(owner, pin, purpose, existing.as_ref()).await?;
         if replaces {
             requests::replace(&mut after, &pin, names_copies);

@@ -112,8 +112,8 @@ impl MainCluster {
         if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
-        let next = self.version_after(path, &versions, followed.keep)?;
-        let mut pin = follow::next_version(template, cid, path, next, self.time_after(&versions));
+        let (next, made) = self.version_after(path, &versions, followed.keep)?;
+        let mut pin = follow::next_version(template, cid, path, next, made);
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);
         let version = Version::of(&pin, &next);
@@ -165,6 +165,7 @@ impl MainCluster {
             standings.push(Standing {
                 copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
                 by: version.1.by,
+                number: version.1.version,
                 made: version.0.timestamp,
                 replaced_only_by: follow::replaced_only_by(version, now),
             });

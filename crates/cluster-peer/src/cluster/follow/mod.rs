@@ -38,8 +38,9 @@ impl MainCluster {
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
         let versions = self.followed.versions(&path)?;
-        self.version_after(&path, &versions, asked.keep)?.set(&mut pin.options, &path);
-        pin.timestamp = self.time_after(&versions);
+        let (next, made) = self.version_after(&path, &versions, asked.keep)?;
+        next.set(&mut pin.options, &path);
+        pin.timestamp = made;
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
@@ -89,7 +90,7 @@ impl MainCluster {
     pub(super) async fn resume_following(&self, request: &Pin) -> Result<(), ClusterError> {
         for (path, followed) in Followed::all(&request.options) {
             let version = Version::of(request, &followed);
-            self.log_records(self.following(path)?.start(version, self.parts.clock.now().wall)).await?;
+            self.log_records(self.following(path)?.start(version)).await?;
         }
         Ok(())
     }
@@ -97,7 +98,7 @@ impl MainCluster {
     /// Call this after a request was removed. If it was a version, one that an import brings back must not count as late.
     pub(super) async fn forget_versions(&self, removed: &Pin) -> Result<(), ClusterError> {
         for (path, followed) in Followed::all(&removed.options) {
-            self.log_records(self.following(path)?.forget_entry(removed.cid, &followed)).await?;
+            self.log_records(self.following(path)?.forget_entry(Version::of(removed, &followed))).await?;
         }
         Ok(())
     }
@@ -172,14 +173,16 @@ impl MainCluster {
         Ok(())
     }
 
-    fn time_after(&self, versions: &[(Pin, Followed)]) -> Timestamp {
-        follow::time_after(versions.iter().map(|(pin, _)| pin), self.parts.clock.now().wall)
-    }
-
-    /// The entry of the version after these.
-    fn version_after(&self, path: &str, versions: &[(Pin, Followed)], keep: u32) -> Result<Followed, ClusterError> {
-        let version = self.following(path)?.next_number(&identities(versions));
-        Ok(Followed { keep, version, by: Some(self.parts.rpc.me()) })
+    /// The entry and the time of the version after these. They are chosen together, so both give the same order.
+    fn version_after(
+        &self,
+        path: &str,
+        versions: &[(Pin, Followed)],
+        keep: u32,
+    ) -> Result<(Followed, Timestamp), ClusterError> {
+        let (following, known) = (self.following(path)?, identities(versions));
+        let entry = Followed { keep, version: following.next_number(&known), by: Some(self.parts.rpc.me()) };
+        Ok((entry, following.next_time(&known, self.parts.clock.now().wall)))
     }
 }
 

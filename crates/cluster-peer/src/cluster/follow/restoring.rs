@@ -72,15 +72,14 @@ impl MainCluster {
         followed: Followed,
         following: &Following,
     ) -> Result<Vec<Edit>, ClusterError> {
-        let now = self.parts.clock.now().wall;
         let terms = following.terms().unwrap_or_else(|| Terms::given_to(pin, path, &followed));
-        let next = self.version_after(path, &[], followed.keep)?;
+        let (next, made) = self.version_after(path, &[], followed.keep)?;
         let followed = Followed { version: next.version.max(followed.version), ..next };
         followed.set(&mut pin.options, path);
-        pin.timestamp = now;
+        pin.timestamp = made;
         terms.raise(pin, path);
         let version = Version::of(pin, &followed);
-        Ok([following.start(version, now), vec![following.made(version, terms)]].concat())
+        Ok([following.start(version), vec![following.made(version, terms)]].concat())
     }
 
     async fn as_ordinary(&self, version: Pin) -> Result<Restoring, ClusterError> {
