@@ -105,11 +105,8 @@ pub(super) async fn check_stored(rpc: &Rpc, cid: Cid, mode: PinMode) -> Result<(
     rpc.call::<IPFSConnector::CheckStored>(Target::Local, pin).await.map_err(|error| error.message)
 }
 
-/// Has the daemon pin a new pin of the cluster at once, unless that is allocated to other peers only.
+/// Has the daemon pin a new pin of the cluster at once. If that is allocated to other peers, this one gives it up later.
 pub(super) async fn pin_stored(rpc: &Rpc, pin: Pin) -> Result<(), String> {
-    if !pin.allocations.is_empty() && !pin.allocations.contains(&rpc.me()) {
-        return Ok(());
-    }
     rpc.call::<IPFSConnector::PinStoredLocal>(Target::Local, pin).await.map_err(|error| error.message)
 }
 

@@ -107,7 +107,8 @@ pub trait IpfsConnector: Component {
     }
 
     /// Protects what an add has just stored from garbage collection, until the tracker pins it. The pin is in the
-    /// pinset, and allocated to this peer, but may not have arrived here yet. The default does nothing.
+    /// pinset, but may not have arrived here yet. If it is allocated to other peers, [`unpin`](Self::unpin) follows. The
+    /// default does nothing.
     ///
     /// # Errors
     /// When blocks may be lost.

@@ -1,5 +1,5 @@
 //! The steps by which blocks become a pin, for adds and restores: allocate peers, send the blocks, log the requests, and
-//! have one holder protect the blocks. The tracker would pin them only when their turn comes, and until then a garbage
+//! have one peer protect the blocks. The tracker would pin them only when their turn comes, and until then a garbage
 //! collection could remove them.
 
 use super::destinations::Destinations;
@@ -145,12 +145,11 @@ pub(super) async fn allocate(rpc: &Rpc, pin: Pin) -> Result<Vec<PeerId>, Cluster
 /// fetch from that one.
 ///
 /// # Errors
-/// If each of them that the pin is allocated to has failed.
+/// If each of them has failed.
 pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Origin) -> Result<(), ClusterError> {
-    // No tracker would remove a pin at another peer.
-    let is_allocated = |peer: &PeerId| pin.allocations.is_empty() || pin.allocations.contains(peer);
-    let mut peers: Vec<PeerId> = stored.iter().copied().filter(is_allocated).collect();
-    peers.sort_by_key(|peer| *peer != rpc.me());
+    // The pin can have other peers than its blocks, which are then the only copy. Their peer gives that up later.
+    let mut peers = stored.to_vec();
+    peers.sort_by_key(|peer| (pin.is_remote_to(peer), *peer != rpc.me()));
     let mut failure = None;
     let mut is_left_to_tracker = false;
     for peer in peers {

@@ -240,6 +240,48 @@ fn sim_an_upload_whose_pin_never_arrives_stays_until_all_members_say_that_it_was
 }
 
 #[test]
+fn sim_an_upload_for_the_pin_of_other_peers_is_protected_or_fails() {
+    for (embeds, is_collected) in [(false, false), (true, false), (true, true)] {
+        let mut cluster = Cluster::of(3, &Setup { embeds, ..setup(1, 1) });
+        let (blocks, pin) = (file(0), Pin::new(root(0), PinOptions::default()));
+        let earlier = Pin { allocations: vec![cluster.id(1)], ..pin.clone() };
+        cluster.ask(0, |c| async move { c.request(Owner::user("ann"), earlier, Purpose::Pin).await }).expect("pinned");
+        let (adder, wished, holders) = (cluster.peers[2].adder(), pin.clone(), vec![cluster.id(0)]);
+        let sent = stream::iter(blocks.clone()).map(Ok).boxed();
+        cluster.run(5);
+        // The holder cannot fetch the blocks yet.
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(2)], &[cluster.id(1)]]);
+        let send = async move {
+            let mut ingest = adder.ingest(wished, holders).await?;
+            ingest.send(sent).await.map(|()| ingest)
+        };
+        let ingest = cluster.ask(2, |_| send).expect("stored");
+        if is_collected {
+            let removed = cluster.ask(0, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
+            cluster.crash(0);
+            cluster.change(0, |peer, ground| peer.start(ground));
+            cluster.run(15);
+            collect(&cluster);
+            cluster
+                .ask(2, |c| async move { c.request(Owner::user("ann"), removed, Purpose::Verbatim).await })
+                .expect("set");
+        }
+
+        let pinned = cluster.ask(2, |_| async move { ingest.pin(root(0), vec![(Owner::SHARED, pin)], true).await });
+
+        let holds = |at: usize| {
+            let in_node = cluster.peers[at].node.as_ref().and_then(|node| node.has(&blocks));
+            in_node.unwrap_or_else(|| cluster.peers[at].daemon.world().pins.contains_key(&root(0)))
+        };
+        assert_eq!((pinned.is_ok(), holds(0)), (!is_collected, !is_collected), "{pinned:?}");
+        cluster.net.heal();
+        cluster.run(1_800);
+        collect(&cluster);
+        assert_eq!([0, 1].map(holds), [false, !is_collected]);
+    }
+}
+
+#[test]
 fn sim_an_upload_outlives_an_older_removal_that_arrives_before_its_pin() {
     let cluster = Cluster::of(3, &Setup { embeds: true, ..setup(1, 1) });
     let blocks = file(0);
