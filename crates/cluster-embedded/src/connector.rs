@@ -445,12 +445,14 @@ impl IpfsConnector for Embedded {
         Ok(())
     }
 
-    /// A collection removes a root together with its blocks. It can have done so, because a lease does not outlive a
-    /// restart, or an unpin of the same CID.
+    /// A collection can have removed blocks, because a lease does not outlive a restart, or an unpin of the same CID. The
+    /// root alone proves nothing: a direct pin or a shard can have kept it.
     async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
-        let root = pin.cid;
-        let size = self.node.blocking(move |node| node.store.size(&root)).await?;
-        size.map(drop).ok_or_else(|| ConnectorError::NotFound(format!("the block {root} is not stored")))
+        let (root, depth) = (pin.cid, depth_of(pin.max_depth));
+        match self.node.blocking(move |node| node.first_missing(root, depth)).await? {
+            Some(block) => Err(ConnectorError::NotFound(format!("the block {block} is not stored"))),
+            None => Ok(()),
+        }
     }
 
     async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {

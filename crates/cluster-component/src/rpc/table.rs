@@ -419,6 +419,11 @@ rpc_table! {
         };
         /// Fails unless the blocks that an add has stored are all that a pin needs. The reference does not have it.
         Trusted unary CheckStored (PinOf) -> () = |c, pin| c.connector.check_stored(&pin);
+        /// The same for the root of an incomplete add, which garbage collection then keeps. The reference lacks it.
+        Trusted unary KeepStored (PinOf) -> () = |c, pin| async move {
+            c.copies.note_upload(&pin.cid, true)?;
+            c.connector.check_stored(&pin).await.map_err(ClusterError::from)
+        };
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
         Trusted unary PinStored (PinOf) -> () = |c, pin| async move {
             c.copies.note_upload(&pin.cid, true)?;

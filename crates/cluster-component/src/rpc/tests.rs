@@ -79,6 +79,7 @@ fn method_policies_match_the_reference() {
         "Consensus.LogUnpin",
         "Consensus.RmPeer",
         "IPFSConnector.CheckStored",
+        "IPFSConnector.KeepStored",
         "IPFSConnector.PinStored",
         "Consensus.Message",
         "Cluster.Drain",

@@ -635,6 +635,13 @@ async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_u
     made.node.unpin(&root).await.expect("unpinned");
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), blocks.len());
     assert!(made.node.pin_stored(&recursive(root)).await.is_err(), "an upload whose blocks were collected fails");
+
+    made.node.unpin(&root).await.expect("unpinned");
+    made.node.repo_gc().await.expect("collected");
+    put(&made.node, &blocks).await;
+    made.node.pin(&Pin { max_depth: 0, ..recursive(root) }, None).await.expect("pinned");
+    assert_eq!(made.node.repo_gc().await.expect("collected").len(), blocks.len() - 1);
+    assert!(made.node.pin_stored(&recursive(root)).await.is_err(), "also if a direct pin has kept its root");
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Ori
                 max_depth: 0,
                 ..Pin::new(pin.cid, PinOptions { mode: PinMode::Direct, ..PinOptions::default() })
             };
-            match rpc.call::<IPFSConnector::CheckStored>(target, root).await {
+            match rpc.call::<IPFSConnector::KeepStored>(target, root).await {
                 Err(error) if has_root && !error.is_unknown_call() => failure = Some((peer, error)),
                 _ => return Ok(()),
             }

@@ -240,6 +240,30 @@ fn sim_an_upload_whose_pin_never_arrives_stays_until_all_members_say_that_it_was
 }
 
 #[test]
+fn sim_an_upload_that_lacks_blocks_is_kept_as_well() {
+    let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
+    let blocks = file(0).split_off(1);
+    let is_kept = || {
+        cluster.run(900);
+        collect(&cluster);
+        cluster.peers[0].node.as_ref().and_then(|node| node.has(&blocks)) == Some(true)
+    };
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1)]]);
+    store(&cluster, 0, blocks.clone());
+    let (rpc, whole) = (cluster.peers[0].rpc().expect("it runs"), Pin::new(root(0), PinOptions::default()));
+    cluster.ask(0, |_| async move {
+        let root = Pin { max_depth: 0, ..whole.clone() };
+        rpc.call::<IPFSConnector::CheckStored>(Target::Local, whole).await.expect_err("a block is missing");
+        rpc.call::<IPFSConnector::KeepStored>(Target::Local, root).await.expect("kept");
+    });
+    assert!(is_kept());
+
+    cluster.net.heal();
+    assert!(!is_kept(), "no member has a pin");
+}
+
+#[test]
 fn sim_an_upload_for_the_pin_of_other_peers_is_protected_or_fails() {
     for (embeds, is_collected) in [(false, false), (true, false), (true, true)] {
         let mut cluster = Cluster::of(3, &Setup { embeds, ..setup(1, 1) });
