@@ -9,7 +9,7 @@ use cluster_http::query;
 use cluster_http::server::{RequestBody, ahead_of_client, chunked};
 use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Purpose};
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{CONNECTION, TE, TRAILER};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
@@ -64,14 +64,14 @@ struct ImportedRoot {
 pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), String>) -> Bytes {
     let pin = async {
         complete?;
-        keep_pinned(rpc, cid).await.map_err(|error| error.message)
+        pin_stored(rpc, keep_pinned(rpc, cid).await.map_err(|error| error.message)?).await
     };
     let root = ImportedRoot { cid: DagLink { cid }, error: pin.await.err().unwrap_or_default() };
     [cluster_types::json::to_go_json(&Imported { root: Some(root) }), vec![b'\n']].concat().into()
 }
 
 /// An existing pin keeps its name and its other options. The request of another owner is not enough: they can remove it.
-async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<(), RpcError> {
+async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<Pin, RpcError> {
     rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
     let requests = rpc.call::<Cluster::Requests>(Target::Local, cid).await?;
     let (pin, purpose) = match requests
@@ -83,7 +83,7 @@ async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<(), RpcError> {
         Some(shared) => (Pin { timestamp: shared.timestamp, ..held_here(rpc, cid, String::new()) }, Purpose::Missing),
         None => (held_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()), Purpose::Upload),
     };
-    rpc.call::<Cluster::Request>(Target::Local, (Owner::SHARED, pin, purpose)).await.map(drop)
+    rpc.call::<Cluster::Request>(Target::Local, (Owner::SHARED, pin, purpose)).await
 }
 
 /// Pins new content in the cluster.
@@ -148,7 +148,9 @@ pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, b
     };
     let chunks = match what {
         Put::Car => outlast::stream(objects.and_then(move |line| imported(rpc.clone(), line))),
-        Put::Block | Put::Dag => pinned(objects, rpc, what),
+        Put::Block => pinned(objects, rpc, what),
+        // Kubo names each node at once, and stores the last ones only at the end.
+        Put::Dag => pinned(stream::once(objects.collect::<Vec<_>>()).flat_map(stream::iter).boxed(), rpc, what),
     };
     streamed(&request, chunks)
 }
@@ -203,7 +205,7 @@ type Objects = BoxStream<'static, Result<Bytes, String>>;
 
 /// Splits the daemon's response into lines.
 pub(super) fn objects(bytes: Objects) -> Objects {
-    let lines = futures::stream::try_unfold((bytes, BytesMut::new()), |(mut bytes, mut held)| async move {
+    let lines = stream::try_unfold((bytes, BytesMut::new()), |(mut bytes, mut held)| async move {
         loop {
             if let Some(end) = held.iter().position(|byte| *byte == b'\n') {
                 let line = held.split_to(end + 1).freeze();
@@ -240,7 +242,7 @@ fn pinned(objects: Objects, rpc: Rpc, what: Put) -> Objects {
             None => Some((Err(errors), None)),
         }
     };
-    futures::stream::unfold(state, next).boxed()
+    stream::unfold(state, next).boxed()
 }
 
 async fn pin(rpc: &Rpc, object: &[u8], what: Put) -> Result<(), String> {
@@ -251,7 +253,7 @@ async fn pin(rpc: &Rpc, object: &[u8], what: Put) -> Result<(), String> {
         .await;
     let pin = pin.map_err(|error| error.message)?;
     // The daemon has pinned a block itself. A node can link to content that the trackers must fetch first.
-    if what == Put::Dag && check_stored(rpc, cid, PinMode::Recursive).await.is_ok() {
+    if what == Put::Block || check_stored(rpc, cid, PinMode::Recursive).await.is_ok() {
         pin_stored(rpc, pin).await?;
     }
     Ok(())

@@ -485,3 +485,19 @@ async fn an_offline_pin_needs_its_content_in_the_daemon_or_in_the_pinset() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_pinned_although_kubo_names_it_before_it_has_stored_it() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let home = tempfile::tempdir().expect("a folder");
+    let daemon = IpfsHttpConfig { node_multiaddress: kubo.api(), ..IpfsHttpConfig::default() };
+    let node = start(&home, ConnectorChoice::IpfsHttp(daemon)).await;
+    let proxy = node.api_addresses()[0].clone();
+
+    for letter in 'a'..='t' {
+        let content = form("f", &letter.to_string().repeat(600_000));
+        let put = post(&proxy, "dag/put?pin=true&input-codec=raw&store-codec=raw", &content).await;
+        assert_eq!(kubo.ask(&["pin", "ls", "-q", put["Cid"]["/"].as_str().expect("a CID")]).trim(), put["Cid"]["/"]);
+    }
+    node.stop().await;
+}
