@@ -177,7 +177,9 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
     versions.truncate(versions.iter().position(|version| is_element(version)).map_or(usize::MAX, |at| at + 1));
     // An author has seen its own versions. The change of a third peer can bring the new one before the removal of the old.
     let mut heights = BTreeMap::new();
-    versions.retain(|version| *heights.entry(version.dot.author).or_insert(version.height) == version.height);
+    let mut is_last =
+        |version: &Addition| *heights.entry(version.dot.author).or_insert(version.height) == version.height;
+    versions.retain(|version| version.is_combination() || is_last(version));
     let [highest, others @ ..] = &versions[..] else { return None };
     if others.iter().all(|other| other.value == highest.value) {
         return None;

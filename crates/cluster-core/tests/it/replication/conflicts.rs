@@ -140,6 +140,24 @@ fn a_follower_has_its_own_combination_until_that_of_a_trusted_peer_arrives() {
 }
 
 #[test]
+fn a_follower_agrees_with_a_combination_by_the_author_of_the_lower_version() {
+    let made = |by| {
+        let mut pin = version("site", 0, 1);
+        Followed { keep: 1, version: 2, by: Some(id(by)) }.set(&mut pin.options, "/ipns/a");
+        request(pin)
+    };
+    let (mut one, mut other) = pair(1);
+    let mut follower = as_follower(&Peer::new(3));
+    (0..3).for_each(|_| one.edit([made(1)]));
+    other.edit([made(2)]);
+
+    other.pull(&mut one);
+    follower.pull(&mut other);
+
+    assert_eq!(shown(&follower), shown(&other));
+}
+
+#[test]
 fn rows_that_were_stored_before_the_start_are_settled() {
     let (one, mut other) = in_conflict();
     let mut follower = as_follower(&one);
