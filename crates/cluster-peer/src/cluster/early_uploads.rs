@@ -9,6 +9,7 @@
 //! ```
 
 use super::MainCluster;
+use crate::census::Tally;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -16,8 +17,9 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_types::Cid;
+use cluster_core::pinset::leaving::may_leave;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, PinType};
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -134,10 +136,22 @@ impl MainCluster {
         }
         if !absent.is_empty() {
             // A pin that has just arrived can be an earlier one.
-            let agreed = self.planner.unanimous(&absent).await?;
+            let agreed = self.confirmed_elsewhere(self.planner.unanimous(&absent).await?).await?;
             blocking(|| settled.extend(agreed.into_iter().filter(|cid| self.is_allocated_here(cid) == Ok(false))));
         }
         Ok(settled)
+    }
+
+    /// Those of these uploads that have no holders, or whose holders have checked their copies. Somebody can have uploaded
+    /// the content again because these are damaged.
+    async fn confirmed_elsewhere(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
+        let pins = blocking(|| cids.iter().map(|cid| self.state.get(cid)).collect::<Result<Vec<_>, _>>())?;
+        let pins = Vec::from_iter(pins.into_iter().flatten().filter(|pin| pin.kind != PinType::Meta));
+        let tally = Tally::confirm(&pins, |question, asked| self.census.take(question, asked)).await;
+        let needed = pins.iter().filter(|pin| may_leave(pin, tally.of(&pin.cid)).is_err());
+        let needed = BTreeSet::from_iter(needed.map(|pin| pin.cid));
+        cids.retain(|cid| !needed.contains(cid));
+        Ok(cids)
     }
 
     pub(super) fn start_settling_uploads(self: &Arc<Self>, tasks: &TaskScope) {

@@ -264,6 +264,32 @@ fn sim_an_upload_that_lacks_blocks_is_kept_as_well() {
 }
 
 #[test]
+fn sim_an_upload_stays_until_it_has_healed_a_copy_whose_damage_nobody_had_noticed() {
+    let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
+    let (blocks, pin) = (file(0), Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) });
+    let node = |at: usize| cluster.peers[at].node.as_ref().expect("a node");
+    store(&cluster, 1, blocks.clone());
+    let pin = cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    cluster.run(5);
+    let segment = node(1).segments().remove(0);
+    let mut bytes = std::fs::read(&segment).expect("read");
+    let at = bytes.windows(blocks[1].data.len()).position(|data| data == blocks[1].data).expect("stored");
+    bytes[at] ^= 1;
+    std::fs::write(segment, bytes).expect("written");
+
+    store(&cluster, 0, blocks.clone());
+    let rpc = cluster.peers[0].rpc().expect("it runs");
+    let protect = async move { rpc.call::<IPFSConnector::PinStoredLocal>(Target::Local, pin).await };
+    cluster.ask(0, |_| protect).expect("kept");
+    for _ in 0..3 {
+        collect(&cluster);
+        cluster.run(120);
+    }
+
+    assert_eq!([0, 1].map(|at| node(at).has(&blocks)), [Some(false), Some(true)]);
+}
+
+#[test]
 fn sim_an_upload_for_the_pin_of_other_peers_is_protected_or_fails() {
     for (embeds, is_collected) in [(false, false), (true, false), (true, true)] {
         let mut cluster = Cluster::of(3, &Setup { embeds, ..setup(1, 1) });
