@@ -87,9 +87,9 @@ async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<Pin, RpcError> {
 }
 
 /// Pins new content in the cluster.
-pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<(), String> {
+pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<Pin, String> {
     let request = (Owner::SHARED, held_here(rpc, cid, String::new()), Purpose::Upload);
-    rpc.call::<Cluster::Request>(Target::Local, request).await.map(drop).map_err(|error| error.message)
+    rpc.call::<Cluster::Request>(Target::Local, request).await.map_err(|error| error.message)
 }
 
 /// This peer is preferred for the allocation, because no other peer has the blocks.
@@ -108,6 +108,15 @@ pub(super) async fn check_stored(rpc: &Rpc, cid: Cid, mode: PinMode) -> Result<(
 /// Has the daemon pin a new pin of the cluster at once. If that is allocated to other peers, this one gives it up later.
 pub(super) async fn pin_stored(rpc: &Rpc, pin: Pin) -> Result<(), String> {
     rpc.call::<IPFSConnector::PinStoredLocal>(Target::Local, pin).await.map_err(|error| error.message)
+}
+
+/// The same for a single block. It can link to content that the trackers must fetch first.
+pub(super) async fn protect_block(rpc: &Rpc, pin: Pin) -> Result<(), String> {
+    if check_stored(rpc, pin.cid, PinMode::Recursive).await.is_ok() {
+        return pin_stored(rpc, pin).await;
+    }
+    let block = Pin { max_depth: 0, ..pin };
+    rpc.call::<IPFSConnector::KeepStored>(Target::Local, block).await.map_err(|error| error.message)
 }
 
 /// Pins the root in a line of the daemon's response to `dag import`. Other lines are passed on.
@@ -138,9 +147,9 @@ impl Put {
 pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, body: RequestBody, what: Put) -> Answer {
     let uri = match what {
         // The daemon reports the roots of CAR files only if it pins them.
-        Put::Block | Put::Car => request.parts.uri.to_string(),
-        // The cluster pins it, so the daemon need not.
-        Put::Dag => without_pin(&request, &[]),
+        Put::Car => request.parts.uri.to_string(),
+        // The cluster pins it. Kubo would call a block pinned without having what it links to.
+        Put::Block | Put::Dag => without_pin(&request, &[]),
     };
     let (objects, rpc) = match send(upstream, &request, uri, body).await {
         Ok(objects) => (objects, rpc.clone()),
@@ -251,12 +260,7 @@ async fn pin(rpc: &Rpc, object: &[u8], what: Put) -> Result<(), String> {
     let pin = rpc
         .call::<Cluster::Request>(Target::Local, (Owner::SHARED, Pin::new(cid, PinOptions::default()), Purpose::Upload))
         .await;
-    let pin = pin.map_err(|error| error.message)?;
-    // The daemon has pinned a block itself. A node can link to content that the trackers must fetch first.
-    if what == Put::Block || check_stored(rpc, cid, PinMode::Recursive).await.is_ok() {
-        pin_stored(rpc, pin).await?;
-    }
-    Ok(())
+    protect_block(rpc, pin.map_err(|error| error.message)?).await
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `block get`, `block stat`, `block put`, `block rm`, `dag get` and `dag put`: single blocks.
 
 use super::{Node, Refused, arguments, as_bytes, as_lines, as_stored, interfaces, line, parts, resolve, root_of};
-use crate::put::{DagLink, pin_here};
+use crate::put::{DagLink, pin_here, protect_block};
 use crate::request::{Answer, ProxyRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -160,9 +160,12 @@ async fn store(rpc: &Rpc, block: &Block) -> Result<(), String> {
 
 /// Lets the cluster pin a new block.
 async fn hold(rpc: &Rpc, node: &Node, block: &Block) -> Result<(), String> {
-    pin_here(rpc, block.cid).await?;
+    let pin = pin_here(rpc, block.cid).await?;
     // From now on, the garbage collection does not remove the block. But it may have done so before.
-    if node.has(&block.cid).await.map_err(|error| error.to_string())? { Ok(()) } else { store(rpc, block).await }
+    if !node.has(&block.cid).await.map_err(|error| error.to_string())? {
+        store(rpc, block).await?;
+    }
+    protect_block(rpc, pin).await
 }
 
 /// Responds with a node of a DAG, or a value in it: in the codec in which it is stored, or as DAG-JSON or DAG-CBOR if

@@ -58,7 +58,7 @@ fn script(world: &World, case: &Value) {
         say(1, "POST /api/v0/repo/gc?stream-errors=true", lines(""));
     } else if PASSED_ON.contains(&name) || ["forwarded", "block and dag"].contains(&group) {
         let target = text(request, "target");
-        let target = if target.starts_with("/api/v0/dag/put") {
+        let target = if target.starts_with("/api/v0/dag/put") || target.starts_with("/api/v0/block/put") {
             target.replace("pin=true", "pin=false")
         } else {
             target.to_owned()
