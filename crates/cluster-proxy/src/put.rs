@@ -111,12 +111,11 @@ pub(super) async fn pin_stored(rpc: &Rpc, pin: Pin) -> Result<(), String> {
 }
 
 /// The same for a single block. It can link to content that the trackers must fetch first.
-pub(super) async fn protect_block(rpc: &Rpc, pin: Pin) -> Result<(), String> {
-    if check_stored(rpc, pin.cid, PinMode::Recursive).await.is_ok() {
-        return pin_stored(rpc, pin).await;
+pub(super) async fn protect_block(rpc: &Rpc, pin: Pin) -> Result<(), RpcError> {
+    match check_stored(rpc, pin.cid, PinMode::Recursive).await {
+        Ok(()) => rpc.call::<IPFSConnector::PinStoredLocal>(Target::Local, pin).await,
+        Err(_) => rpc.call::<IPFSConnector::KeepStored>(Target::Local, Pin { max_depth: 0, ..pin }).await,
     }
-    let block = Pin { max_depth: 0, ..pin };
-    rpc.call::<IPFSConnector::KeepStored>(Target::Local, block).await.map_err(|error| error.message)
 }
 
 /// Pins the root in a line of the daemon's response to `dag import`. Other lines are passed on.
@@ -260,7 +259,7 @@ async fn pin(rpc: &Rpc, object: &[u8], what: Put) -> Result<(), String> {
     let pin = rpc
         .call::<Cluster::Request>(Target::Local, (Owner::SHARED, Pin::new(cid, PinOptions::default()), Purpose::Upload))
         .await;
-    protect_block(rpc, pin.map_err(|error| error.message)?).await
+    protect_block(rpc, pin.map_err(|error| error.message)?).await.map_err(|error| error.message)
 }
 
 #[cfg(test)]

@@ -165,7 +165,7 @@ async fn hold(rpc: &Rpc, node: &Node, block: &Block) -> Result<(), String> {
     if !node.has(&block.cid).await.map_err(|error| error.to_string())? {
         store(rpc, block).await?;
     }
-    protect_block(rpc, pin).await
+    protect_block(rpc, pin).await.map_err(|error| error.message)
 }
 
 /// Responds with a node of a DAG, or a value in it: in the codec in which it is stored, or as DAG-JSON or DAG-CBOR if
