@@ -2,7 +2,7 @@
 
 use super::peer::{Peer, id, pin, unpin};
 use super::plain::Plain;
-use super::set::pair;
+use super::set::{pair, trim};
 use cluster_core::crdt::Settings;
 use cluster_core::crdt::set::Space;
 use cluster_core::pinset::sharded::{self, Whole};
@@ -104,6 +104,49 @@ fn a_combination_does_not_outlive_its_versions() {
     exchange(&mut one, &mut third);
 
     assert_eq!([&one, &other, &third].map(shown), [None, None, None]);
+}
+
+/// One peer has removed a pin, and the second of the result has made it again, with a shorter life. The first still has the
+/// old version, and has asked the second this many times. The removal is not in the log there, so it arrives last.
+fn lagging(requests: usize) -> (Peer, Peer) {
+    let (mut behind, mut remover) = pair(1);
+    behind.edit([request(version("old", 0, 2))]);
+    remover.pull(&mut behind);
+    let mut ahead = Peer::new(3);
+    ahead.pull(&mut behind);
+    remover.edit([unpin(0)]);
+    ahead.pull(&mut remover);
+    trim(&mut ahead);
+    ahead.edit([request(version("new", 9, 1))]);
+    behind.try_pull(&mut ahead, requests).expect("fetched");
+    (behind, ahead)
+}
+
+#[test]
+fn a_version_that_overtakes_the_removal_of_an_earlier_one_stands_alone_in_the_end() {
+    let (mut behind, mut ahead) = lagging(1);
+    assert_eq!(shown(&behind), Some(version("new", 0, 2)));
+
+    ahead.pull(&mut behind);
+    assert_eq!(shown(&ahead), Some(version("new", 9, 1)));
+    exchange(&mut behind, &mut ahead);
+
+    assert_eq!([&behind, &ahead].map(shown), [0, 1].map(|_| Some(version("new", 9, 1))));
+}
+
+#[test]
+fn a_change_before_a_removal_arrives_has_the_same_life_and_copies_whatever_has_overtaken_it() {
+    let after_renaming = |requests| {
+        let (mut behind, mut ahead) = lagging(requests);
+        let mut renamed = shown(&behind).expect("pinned");
+        renamed.options.name = "renamed".into();
+        behind.edit([request(renamed)]);
+        exchange(&mut behind, &mut ahead);
+        assert_eq!(shown(&behind), shown(&ahead));
+        shown(&ahead).map(|pin| (pin.options.expire_at, pin.options.replication_factor_max))
+    };
+
+    assert_eq!([0, 1].map(after_renaming), [Some((Timestamp::ZERO, 2)); 2]);
 }
 
 /// A peer can get a combination before the placement that goes with it.
