@@ -7,7 +7,7 @@ mod versions;
 use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcErrorKind, Target};
-use cluster_core::pinset::leaving::is_worth_checking;
+use cluster_core::pinset::leaving::{is_worth_checking, may_leave};
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::{Cid, PeerId, Pin};
 use futures::future::BoxFuture;
@@ -102,6 +102,15 @@ impl Tally {
         let held = holders_of(pins.iter().filter(|pin| is_worth_checking(pin, tally.of(&pin.cid))));
         tally.0.extend(take(Question::Confirm(0), held).await.0);
         tally
+    }
+
+    /// Those of these pins whose allocated peers do not confirm enough copies, so that no other copy can go.
+    pub(crate) async fn unconfirmed<F>(pins: &[Pin], take: impl Fn(Question, Asked) -> F) -> BTreeSet<Cid>
+    where
+        F: Future<Output = Self>,
+    {
+        let tally = Self::confirm(pins, take).await;
+        pins.iter().filter(|pin| may_leave(pin, tally.of(&pin.cid)).is_err()).map(|pin| pin.cid).collect()
     }
 
     /// One for each peer that was asked, in the order of their IDs.

@@ -17,7 +17,6 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_core::pinset::leaving::may_leave;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, PinType};
 use futures::{StreamExt, stream};
@@ -147,9 +146,7 @@ impl MainCluster {
     async fn confirmed_elsewhere(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
         let pins = blocking(|| cids.iter().map(|cid| self.state.get(cid)).collect::<Result<Vec<_>, _>>())?;
         let pins = Vec::from_iter(pins.into_iter().flatten().filter(|pin| pin.kind != PinType::Meta));
-        let tally = Tally::confirm(&pins, |question, asked| self.census.take(question, asked)).await;
-        let needed = pins.iter().filter(|pin| may_leave(pin, tally.of(&pin.cid)).is_err());
-        let needed = BTreeSet::from_iter(needed.map(|pin| pin.cid));
+        let needed = Tally::unconfirmed(&pins, |question, asked| self.census.take(question, asked)).await;
         cids.retain(|cid| !needed.contains(cid));
         Ok(cids)
     }

@@ -7,7 +7,6 @@ use cluster_component::component::{IpfsConnector, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::leaving::may_leave;
 use cluster_core::pinset::sharded::Whole;
 use cluster_types::{PeerId, Pin};
 
@@ -52,7 +51,6 @@ impl Forms<'_> {
         F: Future<Output = Tally>,
     {
         pins.iter_mut().filter(|pin| pin.is_everywhere()).for_each(|pin| pin.allocations = vec![self.me]);
-        let tally = Tally::confirm(&pins, take).await;
-        pins.iter().all(|pin| may_leave(pin, tally.of(&pin.cid)).is_ok())
+        Tally::unconfirmed(&pins, take).await.is_empty()
     }
 }
