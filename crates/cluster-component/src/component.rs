@@ -30,7 +30,7 @@ pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator
 pub use self::state::{State, StateRead, VisitEntry, VisitPin, WantedPlacement, count_placements, edited};
 pub use self::tracker::PinTracker;
 pub(crate) use self::tracker::recovered_pins;
-pub use self::verify::{Damage, Pace, Verified};
+pub use self::verify::{CheckPass, Damage, Pace, Verified};
 
 use crate::errors::StartError;
 use crate::tasks::TaskScope;

@@ -14,12 +14,14 @@ use crate::sources::Sources;
 use crate::store::{BlockError, Collected, Root};
 use crate::swarm::{Host, forget_round};
 use crate::transfer::Traffic;
+use crate::verify::Pass;
 use crate::writing::Writing;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::{
-    BlockLease, Blocks, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, StateRead, Verified,
+    BlockLease, Blocks, CheckPass, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, StateRead,
+    Verified,
 };
 use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
@@ -479,7 +481,11 @@ impl IpfsConnector for Embedded {
     }
 
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        self.node.verify(pin, pace).await.map(Some)
+        self.node.verify(pin, pace, None).await.map(Some)
+    }
+
+    fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
+        Some(Arc::new(Pass::new(Arc::clone(&self.node))))
     }
 
     fn damage(&self) -> BoxStream<'static, Damage> {

@@ -5,10 +5,12 @@ use crate::fetch::unwalkable;
 use crate::node::Node;
 use crate::pins::{Held, depth_of};
 use crate::store::BlockError;
-use cluster_component::component::{Damage, Pace, Verified};
+use async_trait::async_trait;
+use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_types::{Cid, Pin};
+use dag::check::{CheckWalk, Checked};
 use dag::links::Walk;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -64,13 +66,41 @@ impl Reports {
     }
 }
 
+/// A check of many copies.
+pub(crate) struct Pass {
+    node: Arc<Node>,
+    checked: Checked,
+}
+
+impl Pass {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self { node, checked: Checked::default() }
+    }
+}
+
+#[async_trait]
+impl CheckPass for Pass {
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        self.node.verify(pin, pace, Some(self.checked.clone())).await.map(Some)
+    }
+}
+
 impl Node {
-    /// Reads and hashes the stored blocks of a pin.
-    pub(crate) async fn verify(self: &Arc<Self>, pin: &Pin, pace: Option<Pace>) -> Result<Verified, ConnectorError> {
+    /// Reads and hashes the stored blocks of a pin, except for those that are `checked`.
+    pub(crate) async fn verify(
+        self: &Arc<Self>,
+        pin: &Pin,
+        pace: Option<Pace>,
+        checked: Option<Checked>,
+    ) -> Result<Verified, ConnectorError> {
         let (root, max_depth) = (pin.cid, pin.max_depth);
-        let (mut left, mut total) = (Some(Walk::to_depth(*root, depth_of(max_depth))), Verified::default());
-        while let Some(walk) = left {
-            let (done, rest) = self.blocking(move |node| node.verify_some(walk)).await?;
+        let mut walk = CheckWalk::new(*root, depth_of(max_depth), checked);
+        let mut total = Verified::default();
+        let mut has_ended = false;
+        while !has_ended {
+            let step = move |node: &Self| node.verify_some(&mut walk).map(|step| (step, walk));
+            let done;
+            ((done, has_ended), walk) = self.blocking(step).await?;
             // At once, because the rest can take hours, and can be cancelled.
             if total.is_whole() && !done.is_whole() {
                 self.blocking(move |node| node.note_failed_check(root, max_depth)).await?;
@@ -78,19 +108,21 @@ impl Node {
             total.blocks += done.blocks;
             total.bytes += done.bytes;
             total.damaged += done.damaged;
-            left = rest;
             if let Some(pace) = &pace {
                 pace(done.bytes).await;
             }
         }
+        if total.is_whole() {
+            walk.found_whole();
+        }
         Ok(total)
     }
 
-    /// Checks the next blocks of a walk. Returns the walk unless it has ended.
-    fn verify_some(&self, mut walk: Walk) -> Result<(Verified, Option<Walk>), ConnectorError> {
+    /// Checks the next blocks of a walk. Also returns whether it has ended.
+    fn verify_some(&self, walk: &mut CheckWalk) -> Result<(Verified, bool), ConnectorError> {
         let (mut checker, mut done) = (self.store.checker().bypassing_cache(), Verified::default());
         for _ in 0..STEP_BLOCKS {
-            let Some(cid) = walk.next() else { return Ok((done, None)) };
+            let Some(cid) = walk.next() else { return Ok((done, true)) };
             let Some(data) = checker.get(&cid)? else {
                 done.damaged += 1;
                 continue;
@@ -102,7 +134,7 @@ impl Node {
                 break;
             }
         }
-        Ok((done, Some(walk)))
+        Ok((done, false))
     }
 
     fn note_failed_check(&self, root: Cid, max_depth: i32) -> Result<(), BlockError> {

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::{
-    BlockLease, Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified,
+    BlockLease, Blocks, CheckPass, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified,
 };
 use cluster_component::content::Content;
 use cluster_component::errors::{ConnectorError, StartError};
@@ -147,6 +147,10 @@ impl IpfsConnector for Metered {
 
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
         self.inner.verify(pin, pace).await
+    }
+
+    fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
+        Arc::clone(&self.inner).check_pass()
     }
 
     fn damage(&self) -> BoxStream<'static, Damage> {

@@ -20,6 +20,7 @@
 
 pub mod car;
 mod cbor;
+pub mod check;
 mod chunk;
 pub mod cover;
 pub mod data;

@@ -1,6 +1,6 @@
 //! The connector: the IPFS daemon, or the IPFS node in this process.
 
-use super::{Component, Damage, Pace, Verified};
+use super::{CheckPass, Component, Damage, Pace, Verified};
 use crate::PageStream;
 use crate::content::Content;
 use crate::errors::{ClusterError, ConnectorError};
@@ -152,6 +152,11 @@ pub trait IpfsConnector: Component {
     /// When the daemon cannot be asked. That says nothing about the copy.
     async fn verify(&self, _pin: &Pin, _pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
         Ok(None)
+    }
+
+    /// Begins a check of many copies. By default, each is checked alone.
+    fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
+        None
     }
 
     /// The damage that the connector notices by itself: at its start, in a read, or in a collection. The stream has one

@@ -1,11 +1,24 @@
 //! What a connector reports when it checks the bytes of a copy.
 
-use cluster_types::Cid;
+use crate::errors::ConnectorError;
+use async_trait::async_trait;
+use cluster_types::{Cid, Pin};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 
 /// Called with the bytes that a check has read since the last call. The check continues when the future ends.
 pub type Pace = Arc<dyn Fn(u64) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// Checks many copies, and reads the blocks that they share about once.
+#[async_trait]
+pub trait CheckPass: Send + Sync {
+    /// As [`IpfsConnector::verify`](super::IpfsConnector::verify). Blocks that this pass has found good before need not
+    /// be read, and are then not counted.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError>;
+}
 
 /// The result of reading and hashing one copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -317,3 +317,22 @@ async fn a_rebuild_accepts_any_folder_and_keeps_all_its_good_blocks() {
     node.pin(&pin, None).await.expect("all is there");
     assert_eq!(read(&node, pin.cid).await, bytes(21, 5_000));
 }
+
+#[tokio::test]
+async fn a_pass_reads_shared_blocks_once_and_finds_their_damage_in_each_pin() {
+    let made = node();
+    let content = bytes(1, 21_000);
+    let (first, blocks) = pinned(&made, &content[..20_000]).await;
+    let (second, _) = pinned(&made, &content).await;
+    let check_both = async || {
+        let pass = Arc::clone(&made.node).check_pass().expect("it has passes");
+        let check = async |pin| pass.verify(pin, None).await.expect("checked").expect("it can check");
+        [check(&first).await, check(&second).await]
+    };
+
+    let [_, found] = check_both().await;
+    assert_eq!((found.blocks, found.damaged), (2, 0), "its root and its last block");
+
+    flip(&made, &blocks[0]);
+    assert_eq!(check_both().await.map(|found| found.damaged), [1, 1]);
+}

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::burst::Burst;
 use cluster_component::component::{
-    Blocks, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, Verified,
+    Blocks, CheckPass, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, Verified,
 };
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
@@ -354,7 +354,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
-        let verified = verify::walk(pin, None, |cid| self.unless_corrupt(cid)).await?;
+        let verified = verify::walk(pin, None, None, |cid| self.unless_corrupt(cid)).await?;
         if verified.is_none_or(|verified| verified.is_whole()) {
             return Ok(());
         }
@@ -372,7 +372,11 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        self.verify_pin(pin, pace).await
+        self.verify_pin(pin, pace, None).await
+    }
+
+    fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
+        Some(Arc::new(verify::Pass::new(self)))
     }
 
     fn damage(&self) -> BoxStream<'static, Damage> {

@@ -65,7 +65,7 @@ impl IpfsHttp {
                 stored => Ok(stored),
             }
         };
-        if walk(pin, None, replaced).await?.is_some_and(|verified| !verified.is_whole()) {
+        if walk(pin, None, None, replaced).await?.is_some_and(|verified| !verified.is_whole()) {
             let text = format!("the IPFS daemon has damaged new blocks of {} (check its disk)", pin.cid);
             return Err(ConnectorError::Refused(text));
         }

@@ -2,16 +2,18 @@
 
 use super::IpfsHttp;
 use super::shards::is_shard;
+use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_component::component::{Pace, Verified};
+use cluster_component::component::{CheckPass, Pace, Verified};
 use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::{DaemonRefusal, RefusalCause};
 use cluster_component::tasks::blocking;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
+use dag::check::{CheckWalk, Checked};
 use dag::hash::{HashFunction, Naming};
-use dag::links::Walk;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of blocks that a walk reads at a time. They are all that it has in memory.
@@ -48,10 +50,36 @@ impl Stored {
     }
 }
 
+/// A check of many copies.
+pub(super) struct Pass {
+    connector: Arc<IpfsHttp>,
+    checked: Checked,
+}
+
+impl Pass {
+    pub(super) fn new(connector: Arc<IpfsHttp>) -> Self {
+        Self { connector, checked: Checked::default() }
+    }
+}
+
+#[async_trait]
+impl CheckPass for Pass {
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        // Its damage can be younger than what the pass has read.
+        let checked = (!self.connector.damaged.contains(&pin.cid)).then(|| self.checked.clone());
+        self.connector.verify_pin(pin, pace, checked).await
+    }
+}
+
 impl IpfsHttp {
     /// Checks a copy, and remembers whether it needs a repair. `None`: not all of it can be checked.
-    pub(super) async fn verify_pin(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        let mut verified = walk(pin, pace, |cid| self.stored(cid)).await?;
+    pub(super) async fn verify_pin(
+        &self,
+        pin: &Pin,
+        pace: Option<Pace>,
+        checked: Option<Checked>,
+    ) -> Result<Option<Verified>, ConnectorError> {
+        let mut verified = walk(pin, pace, checked, |cid| self.stored(cid)).await?;
         if let Some(verified) = verified.as_mut().filter(|verified| verified.is_whole()) {
             verified.damaged = u64::from(self.cover_is_damaged(pin).await?);
         }
@@ -100,13 +128,15 @@ impl IpfsHttp {
     }
 }
 
-/// Reads the blocks of a pin with `read`. `None`: no damage was found, but some blocks or links could not be checked.
+/// Reads the blocks of a pin with `read`, except for those that are `checked`. `None`: no damage was found, but some blocks
+/// or links could not be checked.
 pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
     pin: &Pin,
     pace: Option<Pace>,
+    checked: Option<Checked>,
     read: impl Fn(Cid) -> F,
 ) -> Result<Option<Verified>, ConnectorError> {
-    let mut walk = Walk::to_depth(*pin.cid, u32::try_from(pin.max_depth).ok());
+    let mut walk = CheckWalk::new(*pin.cid, u32::try_from(pin.max_depth).ok(), checked);
     let (mut reads, mut verified, mut is_checked) = (FuturesUnordered::new(), Verified::default(), true);
     loop {
         while reads.len() < READS_AT_ONCE
@@ -120,10 +150,12 @@ pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
             Stored::Good(data) => {
                 verified.blocks += 1;
                 verified.bytes += data.len() as u64;
+                is_checked &= walk.supply(&cid, &data).is_ok();
                 data
             }
             Stored::Unchecked(data) => {
                 is_checked = false;
+                let _not_checked_anyway = walk.supply_unchecked(&cid, &data);
                 data
             }
             Stored::Missing | Stored::Corrupt | Stored::Unreadable(_) => {
@@ -135,10 +167,12 @@ pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
                 continue;
             }
         };
-        is_checked &= walk.supply(&cid, &data).is_ok();
         if let Some(pace) = &pace {
             pace(data.len() as u64).await;
         }
+    }
+    if is_checked && verified.is_whole() {
+        walk.found_whole();
     }
     Ok((is_checked || !verified.is_whole()).then_some(verified))
 }

@@ -234,3 +234,22 @@ async fn a_replaced_daemon_is_reported_as_damage() {
     eventually("the new daemon is reported", is_reported).await;
     assert_eq!(connector.id().await.expect("it answers").id, Some(new));
 }
+
+#[tokio::test]
+async fn a_pass_reads_shared_blocks_once_but_does_not_overrule_later_damage() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    let root = dag::shard::node(&[*pin.cid]);
+    let bytes = root.data.len() as u64;
+    let next = Pin::new(Cid(root.cid), PinOptions::default());
+    store(&*connector, &[Block::verified(next.cid, root.data)]).await;
+    let pass = Arc::clone(&connector).check_pass().expect("it has passes");
+
+    assert_eq!(pass.verify(&pin, None).await.expect("asked").map(|found| found.blocks), Some(3));
+    assert_eq!(pass.verify(&next, None).await, Ok(Some(Verified { blocks: 1, bytes, damaged: 0 })));
+
+    corrupt(&kubo, &blocks[1]);
+    assert_eq!(damaged(&connector, &pin).await, Some(1));
+    assert_eq!(pass.verify(&pin, None).await.expect("asked").map(|found| found.damaged), Some(1));
+}

@@ -6,7 +6,7 @@
 
 use super::Integrity;
 use cluster_component::PAGE_MAX;
-use cluster_component::component::{Damage, Pace, Verified};
+use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::{ConnectorError, TrackerError};
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_core::tracker::machine::Event;
@@ -35,10 +35,23 @@ fn mark(cid: &Cid) -> Vec<u8> {
     [MARK, &cid.sort_key()].concat()
 }
 
+/// How copies are read. By default, at full speed, and each alone.
+#[derive(Clone, Default)]
+pub(super) struct Reading {
+    pace: Option<Pace>,
+    /// Skips the blocks that it has read for another copy.
+    pass: Option<Arc<dyn CheckPass>>,
+}
+
 impl Integrity {
+    /// Begins a check of many copies, which reads shared blocks about once.
+    pub(super) fn begin_pass(&self, pace: Pace) -> Reading {
+        Reading { pace: Some(pace), pass: Arc::clone(&self.connector).check_pass() }
+    }
+
     /// Reads and hashes the copy of a pin, and records the result. `None` if the connector cannot do that.
-    pub(super) async fn check(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        let verified = self.read_copy(pin, pace).await?;
+    pub(super) async fn check(&self, pin: &Pin, reading: &Reading) -> Result<Option<Verified>, ConnectorError> {
+        let verified = self.read_copy(pin, reading).await?;
         match &verified {
             Some(verified) if verified.is_whole() => {
                 if let Err(error) = blocking(|| self.index()?.take(vec![Event::Checked(pin.cid)])) {
@@ -51,15 +64,19 @@ impl Integrity {
         Ok(verified)
     }
 
-    async fn read_copy(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        let verified = self.connector.verify(pin, pace).await?;
+    async fn read_copy(&self, pin: &Pin, reading: &Reading) -> Result<Option<Verified>, ConnectorError> {
+        let verified = match &reading.pass {
+            Some(pass) => pass.verify(pin, reading.pace.clone()).await?,
+            None => self.connector.verify(pin, reading.pace.clone()).await?,
+        };
         self.metrics.checked_bytes.inc_by(verified.map_or(0, |verified| verified.bytes));
         Ok(verified)
     }
 
     /// Checks a copy after the daemon has pinned it again. The error says why it does not count as repaired.
     pub(crate) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
-        let verified = self.read_copy(pin, None).await.map_err(|error| format!("cannot check it: {error}"))?;
+        let verified =
+            self.read_copy(pin, &Reading::default()).await.map_err(|error| format!("cannot check it: {error}"))?;
         if let Some(verified) = verified.filter(|verified| !verified.is_whole()) {
             return Err(describe(&verified));
         }

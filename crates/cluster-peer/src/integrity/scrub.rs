@@ -2,6 +2,7 @@
 //! stored, so a pass continues after a restart, with the pin that it was reading.
 
 use super::Integrity;
+use super::damage::Reading;
 use async_trait::async_trait;
 use cluster_component::PAGE_MAX;
 use cluster_component::backoff::Backoff;
@@ -116,13 +117,15 @@ impl Integrity {
     }
 
     async fn trace_damage(&self) -> Result<(), TrackerError> {
-        let (pace, mut after) = (self.pace_of_pass(&self.load_scrub()?, TRACING_INTERVAL).await?, None);
+        let pace = self.pace_of_pass(&self.load_scrub()?, TRACING_INTERVAL).await?;
+        let reading = self.begin_pass(Arc::clone(&pace));
+        let mut after = None;
         loop {
             let pins = blocking(|| self.state.page(after.as_ref(), PAGE_MAX))?;
             let Some(last) = pins.last() else { return Ok(()) };
             after = Some(last.cid);
             for pin in &pins {
-                self.scrub_pin(pin, &pace).await?;
+                self.scrub_pin(pin, &pace, &reading).await?;
             }
             pace(COPY_BYTES).await;
         }
@@ -167,14 +170,16 @@ impl Integrity {
         let mut pass =
             stored.current.unwrap_or(Pass { began_at: self.clock.now().wall, after: None, pins: 0, bytes: 0 });
         self.save_scrub(Stored { current: Some(pass), ..stored });
-        let (pace, mut saved_at) = (self.pace_of_pass(&stored, self.scrub_interval).await?, self.clock.now().mono);
+        let pace = self.pace_of_pass(&stored, self.scrub_interval).await?;
+        let reading = self.begin_pass(Arc::clone(&pace));
+        let mut saved_at = self.clock.now().mono;
         loop {
             let pins = blocking(|| self.state.page(pass.after.as_ref(), PAGE_MAX))?;
             if pins.is_empty() {
                 break;
             }
             for pin in pins {
-                if let Some(bytes) = self.scrub_pin(&pin, &pace).await? {
+                if let Some(bytes) = self.scrub_pin(&pin, &pace, &reading).await? {
                     (pass.pins, pass.bytes) = (pass.pins + 1, pass.bytes + bytes);
                 }
                 pass.after = Some(pin.cid);
@@ -193,7 +198,7 @@ impl Integrity {
 
     async fn pace_of_pass(&self, stored: &Stored, interval: Duration) -> Result<Pace, TrackerError> {
         let size = self.connector.repo_stat().await.map_or(0, |stat| stat.repo_size);
-        // Blocks that several pins share are read for each of them.
+        // A pass can forget blocks that several pins share, and then reads more than is stored.
         let bytes = stored.last.map_or(0, |(pass, _)| pass.bytes).max(size);
         let rate = stored.schedule(interval).bytes_per_second(bytes, self.state.len()?);
         Ok(paced(Arc::clone(&self.clock), rate))
@@ -201,7 +206,7 @@ impl Integrity {
 
     /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is
     /// down.
-    async fn scrub_pin(&self, listed: &Pin, pace: &Pace) -> Result<Option<u64>, TrackerError> {
+    async fn scrub_pin(&self, listed: &Pin, pace: &Pace, reading: &Reading) -> Result<Option<u64>, TrackerError> {
         if !self.index()?.is_own(listed) {
             return Ok(None);
         }
@@ -209,7 +214,7 @@ impl Integrity {
         let mut attempts = 0;
         // A page can take days, so the pin is read again.
         while let Some(pin) = self.pin_with_copy(&listed.cid).await? {
-            let error = match self.check(&pin, Some(Arc::clone(pace))).await {
+            let error = match self.check(&pin, reading).await {
                 Ok(verified) => return Ok(verified.map(|verified| verified.bytes)),
                 Err(error) => error,
             };

@@ -2,7 +2,7 @@
 //! failed.
 
 use super::Integrity;
-use super::damage::describe;
+use super::damage::{Reading, describe};
 use super::{Index, stopped};
 use cluster_component::component::Pace;
 use cluster_component::errors::TrackerError;
@@ -104,7 +104,8 @@ impl Integrity {
             bytes.fetch_add(read, Ordering::Relaxed);
             std::future::ready(()).boxed()
         });
-        let check = |cid| Arc::clone(self).verify_one(cid, Arc::clone(&count));
+        let reading = self.begin_pass(count);
+        let check = |cid| Arc::clone(self).verify_one(cid, reading.clone());
         let mut checks = self.own_pins(self.index()?, cids).map_ok(check).try_buffer_unordered(VERIFIED_AT_ONCE);
         let mut repairs = Vec::new();
         while let Some(check) = checks.try_next().await? {
@@ -133,11 +134,11 @@ impl Integrity {
     }
 
     /// Returns the report on one copy, and the number of its failed attempts. `None` if this peer should have no copy.
-    async fn verify_one(self: Arc<Self>, cid: Cid, count: Pace) -> Result<Option<(CopyCheck, u32)>, TrackerError> {
+    async fn verify_one(self: Arc<Self>, cid: Cid, reading: Reading) -> Result<Option<(CopyCheck, u32)>, TrackerError> {
         let report = |result, bytes, error| Some((self.report(Some(cid), result, bytes, error), 0));
         if let Some(pin) = self.pin_with_copy(&cid).await? {
             let _turn = self.verifying.acquire().await;
-            return Ok(match self.check(&pin, Some(count)).await {
+            return Ok(match self.check(&pin, &reading).await {
                 Ok(Some(found)) if found.is_whole() => report(CheckResult::Whole, found.bytes, String::new()),
                 Ok(Some(found)) => {
                     report(CheckResult::Repairing, found.bytes, format!("{DAMAGED}: {}", describe(&found)))
