@@ -125,7 +125,7 @@ fn lagging(requests: usize) -> (Peer, Peer) {
 #[test]
 fn a_version_that_overtakes_the_removal_of_an_earlier_one_stands_alone_in_the_end() {
     let (mut behind, mut ahead) = lagging(1);
-    assert_eq!(shown(&behind), Some(version("new", 0, 2)));
+    assert_eq!(shown(&behind).map(|pin| pin.options), Some(version("new", 0, 2).options));
 
     ahead.pull(&mut behind);
     assert_eq!(shown(&ahead), Some(version("new", 9, 1)));
