@@ -287,6 +287,9 @@ impl Component for Embedded {
             self.start_upkeep(tasks);
         }
         tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
+        if !self.node.config.disks.is_empty() {
+            tasks.spawn_until_stopped("ipfs lost disks", Arc::clone(&self.node).watch_disks());
+        }
         if self.node.config.empties_disks() {
             tasks.spawn_until_stopped("ipfs disks", Arc::clone(&self.node).empty_disks());
         }

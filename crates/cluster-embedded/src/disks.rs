@@ -1,13 +1,14 @@
-//! The further disks of a node: finds out at the start which of them are its own, empties those whose capacity is 0, and
-//! describes their state.
+//! The further disks of a node: finds out which of them are its own, at the start and when a lost one returns. It also empties
+//! those whose capacity is 0, and describes their state.
 //!
 //! A disk has a copy of the node's [marker](crate::marker). The datastore lists the paths that have had one, so that a
 //! new disk can be told from one that is not mounted.
 
-use crate::config::EmbeddedConfig;
+use crate::config::{DiskConfig, EmbeddedConfig};
 use crate::marker::{self, MARKER, SEGMENTS};
 use crate::node::Node;
-use crate::store::{BlockError, Blockstore, DiskState, Folder, Limits, Marker, Size, has_segments};
+use crate::store::{BlockError, Blockstore, Calls, DiskFile, DiskState, Folder, Limits, Marker, Size, has_segments};
+use cluster_component::backoff::Backoff;
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::ports::sleep;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
@@ -16,7 +17,7 @@ use std::fs::{DirBuilder, File};
 use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,8 +31,14 @@ const EMPTIED: &[u8] = b"emptied";
 /// The paths that have had a marker, and whether each was emptied.
 type Known = BTreeMap<String, bool>;
 
+/// For the disks that are listed or known.
+type CallsByPath<'a> = BTreeMap<&'a str, Calls>;
+
 /// The pause after a pass that has left segments on a disk that is emptied.
 const EMPTIED_AGAIN: Duration = Duration::from_secs(10);
+
+/// The pauses between two looks for lost disks. They grow while one is there, but cannot be read.
+const LOOKS: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(10 * 60));
 
 /// Which disks a node takes as its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,28 +56,33 @@ pub(crate) fn open_blocks(
     store: &Arc<dyn Datastore>,
     accept: Accept,
 ) -> Result<Blockstore, String> {
-    let others_have_blocks = config.disks.iter().any(|disk| has_segments(&Path::new(&disk.path).join(SEGMENTS)));
+    let known = known(&**store).map_err(|error| error.to_string())?;
+    let paths = config.disks.iter().map(|disk| &disk.path).chain(known.keys());
+    let calls: CallsByPath = paths.map(|path| (path.as_str(), Calls::with_deadlines())).collect();
+    // A disk that hangs is found here, by the shorter deadline.
+    calls.iter().for_each(|(path, calls)| drop(calls.metadata(&Path::new(path).join(SEGMENTS))));
+    let others_have_blocks = config.disks.iter().any(|disk| can_have_blocks(&calls[&*disk.path], disk.path.as_ref()));
     marker::check_or_make(folder, &**store, others_have_blocks).map_err(|error| error.to_string())?;
     let id = std::fs::read(folder.join(MARKER));
-    let known = known(&**store).map_err(|error| error.to_string())?;
-    check_list(config, folder, &known, id.as_deref().unwrap_or_default())?;
+    check_list(config, folder, &known, &calls, id.as_deref().unwrap_or_default())?;
     let limits = |most: &str| Limits {
         most: Size::parse_or_zero(most).unwrap_or(Limits::NONE.most),
         reserved: Size::parse(&config.storage_reserved).unwrap_or(Limits::NONE.reserved),
     };
+    let segments = folder.join(SEGMENTS);
     let mut folders =
-        vec![Folder { segments: folder.join(SEGMENTS), limits: limits(&config.storage_max), marker: None }];
+        vec![Folder { segments, limits: limits(&config.storage_max), calls: Calls::default(), marker: None }];
     let mut changes = Batch::new();
     for disk in &config.disks {
-        let path = Path::new(&disk.path);
-        let is_known = known.contains_key(&disk.path);
-        let is_filled_again = known.get(&disk.path) == Some(&true) && limits(&disk.capacity).most != Size::Bytes(0);
+        let calls = calls[&*disk.path].clone();
         let id = id.as_deref().map_err(|error| format!("cannot read the marker of the node: {error}"));
-        let marker = id.and_then(|id| claim(path, id, is_known, accept));
-        if marker.is_ok() && (!is_known || is_filled_again) {
-            changes.put(Table::BlockMeta, key_of(&disk.path), Vec::new());
-        }
-        folders.push(Folder { segments: path.join(SEGMENTS), limits: limits(&disk.capacity), marker: Some(marker) });
+        let marker = Some(id.and_then(|id| claim(disk, &calls, id, &known, accept, &mut changes)));
+        folders.push(Folder {
+            segments: Path::new(&disk.path).join(SEGMENTS),
+            limits: limits(&disk.capacity),
+            calls,
+            marker,
+        });
     }
     for gone in known.keys().filter(|path| config.disks.iter().all(|disk| disk.path != **path)) {
         changes.delete(Table::BlockMeta, key_of(gone));
@@ -95,6 +107,12 @@ pub(crate) fn find_absent<'a>(
     Ok(config.disks.iter().map(|disk| disk.path.as_str()).find(is_absent))
 }
 
+/// Whether a disk has segments, or does not say.
+fn can_have_blocks(calls: &Calls, disk: &Path) -> bool {
+    let segments = disk.join(SEGMENTS);
+    calls.slow(move || Ok(has_segments(&segments))).unwrap_or(true)
+}
+
 fn key_of(path: &str) -> Vec<u8> {
     format!("{KNOWN}{path}").into_bytes()
 }
@@ -109,33 +127,61 @@ fn known(store: &dyn Datastore) -> Result<Known, StoreError> {
 }
 
 /// Fails if the configuration has a folder twice, or lacks one that has blocks of this node.
-fn check_list(config: &EmbeddedConfig, own: &Path, known: &Known, id: &[u8]) -> Result<(), String> {
-    let place = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    let mut listed: HashSet<_> = place(own).into_iter().collect();
-    if let Some(twice) = config.disks.iter().find(|disk| place(disk.path.as_ref()).is_some_and(|it| !listed.insert(it)))
-    {
+fn check_list(
+    config: &EmbeddedConfig,
+    own: &Path,
+    known: &Known,
+    calls: &CallsByPath<'_>,
+    id: &[u8],
+) -> Result<(), String> {
+    let identity = |found: std::fs::Metadata| (found.dev(), found.ino());
+    let place = |path: &str| calls[path].metadata(path.as_ref()).ok().map(identity);
+    let mut listed: HashSet<_> = std::fs::metadata(own).map(identity).into_iter().collect();
+    if let Some(twice) = config.disks.iter().find(|disk| place(&disk.path).is_some_and(|it| !listed.insert(it))) {
         return Err(format!(
             "embedded.disks: {} is the same folder as another disk, or as the node's own: remove it",
             twice.path
         ));
     }
-    let is_in_use = |path: &&Path| {
-        std::fs::read(path.join(MARKER)).is_ok_and(|found| found.trim_ascii() == id.trim_ascii())
-            && has_segments(&path.join(SEGMENTS))
+    let is_in_use = |path: &&str| {
+        calls[path].read(&Path::new(path).join(MARKER)).is_ok_and(|found| found.trim_ascii() == id.trim_ascii())
+            && can_have_blocks(&calls[path], path.as_ref())
     };
-    let used = known.iter().filter(|(_, is_emptied)| !**is_emptied).map(|(path, _)| Path::new(path));
+    let used = known.iter().filter(|(_, is_emptied)| !**is_emptied).map(|(path, _)| path.as_str());
     let unlisted = used.filter(|path| place(path).is_some_and(|it| !listed.contains(&it)));
     unlisted.filter(is_in_use).try_for_each(|path| {
         Err(format!(
-            "{0} still has blocks of this peer, but is not in ipfs_connector.embedded.disks: list it with the capacity 0 \
-             until it is empty. To give up its blocks, unmount it, or delete {0}/{MARKER}",
-            path.display()
+            "{path} still has blocks of this peer, but is not in ipfs_connector.embedded.disks: list it with the capacity 0 \
+             until it is empty. To give up its blocks, unmount it, or delete {path}/{MARKER}"
         ))
     })
 }
 
 /// Checks the marker of a disk, or gives it one. The error says why the disk cannot be used, and what to do.
-fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marker, String> {
+fn claim(
+    disk: &DiskConfig,
+    calls: &Calls,
+    id: &[u8],
+    known: &Known,
+    accept: Accept,
+    changes: &mut Batch,
+) -> Result<Marker, String> {
+    let folder = PathBuf::from(&disk.path);
+    let path = folder.join(MARKER);
+    let is_known = known.contains_key(&disk.path);
+    let own_id = id.to_vec();
+    let locked = calls.slow(move || Ok(lock_marker(&folder, &own_id, is_known, accept)));
+    let lock = DiskFile::new(locked.map_err(|error| error.to_string())??, calls.clone());
+    let is_filled_again =
+        known.get(&disk.path) == Some(&true) && Size::parse_or_zero(&disk.capacity) != Some(Size::Bytes(0));
+    if !is_known || is_filled_again {
+        changes.put(Table::BlockMeta, key_of(&disk.path), Vec::new());
+    }
+    Ok(Marker { path, id: id.to_vec(), lock })
+}
+
+/// An empty folder where a disk was can be its mount point. Only an empty marker says that the disk was replaced.
+fn lock_marker(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<File, String> {
     let path = disk.join(MARKER);
     let segments = disk.join(SEGMENTS);
     let failed = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
@@ -152,6 +198,7 @@ fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marke
     if found.as_ref().is_none_or(|found| found.trim_ascii() != id.trim_ascii()) {
         match &found {
             _ if has_blocks && accept == Accept::AnyBlocks => drop(found.as_ref().map(|_| lock()).transpose()?),
+            Some(found) if found.trim_ascii().is_empty() && !has_blocks => {}
             Some(_) => {
                 let advice = "if that peer is lost, `ipfs-cluster-service embedded rebuild` takes over its blocks";
                 return Err(format!("{} is that of another peer; {advice}", path.display()));
@@ -165,18 +212,50 @@ fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marke
     let lock = lock()?;
     let made = DirBuilder::new().recursive(true).mode(0o700).create(&segments);
     made.and_then(|()| File::open(disk)?.sync_all()).map_err(|error| failed(&segments, error))?;
-    Ok(Marker { path, id: id.to_vec(), lock })
+    Ok(lock)
 }
 
 impl Node {
-    /// Returns when the disks whose capacity is 0 are empty.
+    /// Uses lost disks again when they return, for as long as it is polled.
+    pub(crate) async fn watch_disks(self: Arc<Self>) {
+        let mut pauses = LOOKS;
+        loop {
+            sleep(&*self.clock, pauses.next_pause()).await;
+            match self.blocking(Self::take_back_disks).await {
+                Ok(()) => pauses.reset(),
+                Err(error) => tracing::warn!(%error, "cannot use a disk that has returned; retrying"),
+            }
+        }
+    }
+
+    fn take_back_disks(&self) -> Result<(), BlockError> {
+        let store = &*self.own.datastore;
+        let mut result = Ok(());
+        for (at, calls) in self.store.lost_disks() {
+            let Some(id) = store.get(Table::BlockMeta, MARKER.as_bytes())? else { break };
+            let mut changes = Batch::new();
+            // The first disk of the store is the node's own folder.
+            let marker = claim(&self.config.disks[at - 1], &calls, &id, &known(store)?, Accept::Own, &mut changes);
+            if !changes.is_empty() {
+                store.write(changes).and_then(|()| store.sync())?;
+            }
+            match self.store.take_back(at, marker) {
+                Ok(true) => self.own.reports.add_all(),
+                taken => result = result.and(taken.map(drop)),
+            }
+        }
+        result
+    }
+
+    /// Empties the disks whose capacity is 0, for as long as it is polled: one of them can return later.
     pub(crate) async fn empty_disks(self: Arc<Self>) {
         loop {
             let Ok(segments) = self.blocking(|node| Ok::<_, BlockError>(node.store.segments_to_move())).await else {
                 return;
             };
             if segments.is_empty() {
-                return;
+                sleep(&*self.clock, EMPTIED_AGAIN).await;
+                continue;
             }
             let mut failure = None;
             for number in segments {
@@ -188,9 +267,10 @@ impl Node {
             }
             let failure = failure.map(|error| error.to_string());
             let former = std::mem::replace(&mut *self.own.emptying_failure.lock(), failure.clone());
-            let Some(error) = failure else { return tracing::info!("the disks with the capacity 0 are empty") };
-            if former.is_none() {
-                tracing::warn!(%error, "cannot empty a disk; retrying");
+            match failure {
+                None => tracing::info!("the disks with the capacity 0 are empty"),
+                Some(error) if former.is_none() => tracing::warn!(%error, "cannot empty a disk; retrying"),
+                Some(_) => {}
             }
             sleep(&*self.clock, EMPTIED_AGAIN).await;
         }
@@ -214,8 +294,8 @@ impl Node {
         let failure = self.own.emptying_failure.lock().as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
         let text = |(disk, state)| match state {
             DiskState::Lost(reason) => format!(
-                "the disk {disk} cannot be used ({reason}), so its blocks count as missing here: mount it, or if it is \
-                 broken replace or remove it, and restart the peer"
+                "the disk {disk} cannot be used ({reason}), so its blocks count as missing here: mount it. If it is \
+                 broken, replace it and run `touch {disk}/{MARKER}`, or remove it from the configuration"
             ),
             DiskState::Unwritable(reason) => format!("the disk {disk} gets no new blocks ({reason}): check it"),
             DiskState::Emptying(0) => format!("the disk {disk} is empty: remove it from ipfs_connector.embedded.disks"),

@@ -55,6 +55,12 @@ impl Reports {
         self.added.notify_one();
     }
 
+    /// Has all pins compared with the node, and their repairs retried.
+    pub(crate) fn add_all(&self) {
+        *self.waiting.lock() = VecDeque::from([Damage::Unknown]);
+        self.added.notify_one();
+    }
+
     async fn next(&self) -> Damage {
         loop {
             let first = self.waiting.lock().pop_front();

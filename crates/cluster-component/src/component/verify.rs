@@ -44,7 +44,8 @@ impl Verified {
 pub enum Damage {
     /// The copy of this pinned root is not whole.
     Pin(Cid),
-    /// Any pin can be affected, for example because the daemon was replaced: compare all of them with the daemon.
+    /// Any pin can be affected, for example because the daemon was replaced or a disk is back: compare all of them with the
+    /// daemon, and retry the repairs.
     Unknown,
     /// Blocks are damaged, and the connector cannot name all pins that need them: check all copies.
     Untraced,

@@ -1,6 +1,7 @@
 //! Garbage collection. Blocks that cannot be reached from any root are removed from the index. Then segments with much
 //! garbage are written again without it, so that the file system gets the space back.
 
+use super::calls::Calls;
 use super::error::BlockError;
 use super::lease::short;
 use super::log::{Entry, sync_folder};
@@ -111,9 +112,11 @@ impl Blockstore {
         roots(&mut |root| kept.add(root))?;
         kept.must_be_complete()?;
         brought.into_iter().try_for_each(|root| kept.add(Root::Spared(root, None)))?;
+        self.check_no_disk_is_lost()?;
         let result = sweep(&kept.live, &mut kept.swept)?;
         // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
-        if let Err(error) = roots(&mut |root| kept.add(root.as_far_as_stored())) {
+        let followed = roots(&mut |root| kept.add(root.as_far_as_stored()));
+        if let Err(error) = followed.and_then(|()| self.check_no_disk_is_lost()) {
             self.index.put(&kept.swept)?;
             return Err(error);
         }
@@ -123,7 +126,8 @@ impl Blockstore {
         Ok((Collected { removed, damaged: damaged.into_iter().collect(), ..Collected::default() }, result))
     }
 
-    /// The blocks of a lost disk can link to any other block, also if the index does not know them.
+    /// The blocks of a lost disk can link to any other block, also if the index does not know them. A disk can be lost at any
+    /// time, but none returns during a collection.
     fn check_no_disk_is_lost(&self) -> Result<(), BlockError> {
         let Some(disk) = self.disks.all.iter().find(|disk| disk.is_lost()) else { return Ok(()) };
         Err(BlockError::Busy(format!(
@@ -230,7 +234,8 @@ impl Blockstore {
         }
         copy.write(self)?;
         // Behind a record whose length is damaged, only the index finds the good ones.
-        let length = std::fs::metadata(&path).map_err(refused)?.len().max(self.index.length(number)?);
+        let length =
+            self.disks.with_file(number, Calls::metadata).map_err(refused)?.len().max(self.index.length(number)?);
         let damage_at = scan.skipped.unwrap_or(scan.offset());
         let damaged = if length > damage_at { self.rescue(number, damage_at, &mut copy)? } else { 0 };
         if copy.copied {
@@ -274,14 +279,14 @@ impl Blockstore {
         Ok(damaged)
     }
 
-    fn remove_segment(&self, number: u32, path: &Path) -> Result<(), BlockError> {
+    pub(super) fn remove_segment(&self, number: u32, path: &Path) -> Result<(), BlockError> {
         let _not_lost = lock(&self.suspects);
         let disk = self.disks.of(number);
         self.index.forget_length(number)?;
-        self.disks.with_file(number, |path| std::fs::remove_file(path)).map_err(|e| BlockError::io(path, &e))?;
+        self.disks.with_file(number, Calls::remove).map_err(|e| BlockError::io(path, &e))?;
         self.files.close(number);
         lock(&self.log).forget(number);
-        sync_folder(&disk.segments)
+        sync_folder(disk)
     }
 }
 

@@ -3,6 +3,7 @@
 //! A damaged block keeps its row in the index, with a flag. It counts as missing, so that it is fetched or added again.
 //! The row still says whether the block has links, and where it was: if its file comes back, a read clears the flag.
 
+use super::calls::Calls;
 use super::disks::{Disk, is_loss};
 use super::error::BlockError;
 use super::files::Files;
@@ -52,7 +53,10 @@ impl Checker<'_> {
             let file = self.files.get(location.segment)?;
             let pieces = u64::from(location.offset) / UNCACHED_PIECE..=location.end(key) / UNCACHED_PIECE;
             for piece in pieces.filter(|piece| uncached.insert((location.segment, *piece))) {
-                drop_cached(&file, piece * UNCACHED_PIECE);
+                file.quick(move |file| {
+                    drop_cached(file, piece * UNCACHED_PIECE);
+                    Ok(())
+                })?;
             }
         }
         Ok(read(&self.files, key, location)?.filter(Record::matches_hash))
@@ -202,7 +206,7 @@ impl Blockstore {
         let mut short = BTreeMap::new();
         for (number, synced) in self.index.lengths()? {
             let path = self.disks.path(number);
-            let length = match self.disks.with_file(number, |path| std::fs::metadata(path)) {
+            let length = match self.disks.with_file(number, Calls::metadata) {
                 Ok(metadata) => Some(metadata.len()),
                 Err(error) if is_loss(&error) => None,
                 Err(error) => return Err(BlockError::io(&path, &error)),
@@ -240,7 +244,7 @@ impl Blockstore {
 fn read(files: &Files, key: &Key, location: Location) -> io::Result<Option<Record>> {
     let file = files.get(location.segment)?;
     let mut bytes = vec![0; (location.end(key) - u64::from(location.offset)) as usize];
-    file.read_exact_at(&mut bytes, location.offset.into())?;
+    let bytes = file.quick(move |file| file.read_exact_at(&mut bytes, location.offset.into()).map(|()| bytes))?;
     Ok(Record::parse(bytes).filter(|record| record.key == *key))
 }
 

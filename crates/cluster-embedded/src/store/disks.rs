@@ -1,5 +1,6 @@
 //! The disks of a store: which segment is on which, which of them work, and which one gets the next blocks.
 
+use super::calls::{Calls, DiskFile};
 use super::error::BlockError;
 use super::room::{Limits, Room, Size};
 use super::segment;
@@ -19,6 +20,7 @@ const PROBE: &str = "probe";
 pub(crate) struct Folder {
     pub(crate) segments: PathBuf,
     pub(crate) limits: Limits,
+    pub(crate) calls: Calls,
     /// What shows that the disk is still there, or why it cannot be used. `None` for the node's own folder, without which
     /// it does not start.
     pub(crate) marker: Option<Result<Marker, String>>,
@@ -29,7 +31,7 @@ pub(crate) struct Folder {
 pub(crate) struct Marker {
     pub(crate) path: PathBuf,
     pub(crate) id: Vec<u8>,
-    pub(crate) lock: File,
+    pub(crate) lock: DiskFile,
 }
 
 /// What is wrong with a disk.
@@ -37,13 +39,14 @@ pub(crate) struct Marker {
 pub(super) enum Fault {
     /// A write has failed. It is still read, and gets new blocks only if no other disk can.
     Unwritable(String),
-    /// Its segments count as missing until the next start.
+    /// Its segments count as missing until it returns.
     Lost(String),
 }
 
 pub(super) struct Disk {
     pub(super) segments: PathBuf,
     pub(super) room: Room,
+    pub(super) calls: Calls,
     /// Whether its capacity is 0, so that its segments move to the others.
     pub(super) is_emptied: bool,
     marker: Mutex<Option<Marker>>,
@@ -61,7 +64,8 @@ pub(super) struct Disks {
 /// Whether an error says that data is gone or unreadable, and not that this process lacks something for the moment.
 pub(super) fn is_loss(error: &io::Error) -> bool {
     const OF_DEVICES: [Errno; 6] = [Errno::IO, Errno::BADMSG, Errno::NODEV, Errno::NXIO, Errno::NOTCONN, Errno::STALE];
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::UnexpectedEof)
+    use io::ErrorKind::{NotADirectory, NotFound, TimedOut, UnexpectedEof};
+    matches!(error.kind(), NotFound | NotADirectory | UnexpectedEof | TimedOut)
         || Errno::from_io_error(error).is_some_and(|errno| OF_DEVICES.contains(&errno))
 }
 
@@ -84,13 +88,23 @@ impl Disk {
             tracing::error!(disk = %self.name(), "a disk cannot be used, and its blocks count as missing: {reason}");
             *self.fault.lock() = Some(Fault::Lost(reason));
         }
-        self.marker.lock().take();
+        let _closed_without_the_lock = self.marker.lock().take();
     }
 
-    /// Notices it if the disk is gone, or another one is in its place.
+    /// Records why a lost disk still cannot be used.
+    pub(super) fn stays_lost(&self, reason: String) {
+        *self.fault.lock() = Some(Fault::Lost(reason));
+    }
+
+    pub(super) fn use_again(&self, marker: Marker) {
+        *self.fault.lock() = None;
+        *self.marker.lock() = Some(marker);
+    }
+
+    /// Notices it if the disk is gone or hangs, or another one is in its place.
     pub(super) fn check_marker(&self) {
         let Some((path, id)) = self.marker.lock().as_ref().map(|it| (it.path.clone(), it.id.clone())) else { return };
-        match std::fs::read(&path) {
+        match self.calls.read(&path) {
             Ok(found) if found.trim_ascii() == id.trim_ascii() => {}
             Ok(_) => self.lose(format!("{} has changed", path.display())),
             Err(error) if is_loss(&error) => self.lose(format!("{}: {error}", path.display())),
@@ -101,8 +115,11 @@ impl Disk {
     /// Ends a fault of writes if a file can be written again.
     fn probe(&self) {
         let path = self.segments.join(PROBE);
-        let write = || File::create(&path).and_then(|mut file| file.write_all(b"\n").and_then(|()| file.sync_data()));
-        if matches!(self.fault(), Some(Fault::Unwritable(_))) && write().and(std::fs::remove_file(&path)).is_ok() {
+        let write = move || {
+            File::create(&path).and_then(|mut file| file.write_all(b"\n").and_then(|()| file.sync_data()))?;
+            std::fs::remove_file(&path)
+        };
+        if matches!(self.fault(), Some(Fault::Unwritable(_))) && self.calls.slow(write).is_ok() {
             self.fault.lock().take_if(|fault| matches!(fault, Fault::Unwritable(_)));
             tracing::info!(disk = %self.name(), "a disk can be written again");
         }
@@ -111,9 +128,10 @@ impl Disk {
 
 impl Disks {
     pub(super) fn new(folders: Vec<Folder>) -> Self {
-        let disk = |Folder { segments, limits, marker }| {
-            let (room, is_emptied) = (Room::new(&segments, limits), limits.most == Size::Bytes(0));
-            let disk = Disk { segments, room, is_emptied, marker: Mutex::default(), fault: Mutex::default() };
+        let disk = |Folder { segments, limits, calls, marker }| {
+            let room = Room::new(&segments, limits, calls.clone());
+            let is_emptied = limits.most == Size::Bytes(0);
+            let disk = Disk { segments, room, calls, is_emptied, marker: Mutex::default(), fault: Mutex::default() };
             match marker {
                 Some(Ok(marker)) => *disk.marker.lock() = Some(marker),
                 Some(Err(reason)) => disk.lose(reason),
@@ -147,10 +165,14 @@ impl Disks {
     }
 
     /// Does something with the file of a segment, which does not move meanwhile. Those of a lost disk are missing.
-    pub(super) fn with_file<T>(&self, segment: u32, act: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    pub(super) fn with_file<T>(&self, segment: u32, act: impl FnOnce(&Calls, &Path) -> io::Result<T>) -> io::Result<T> {
         let places = self.places.read();
         let disk = &self.all[places.get(&segment).copied().unwrap_or(0)];
-        if disk.is_lost() { Err(io::ErrorKind::NotFound.into()) } else { act(&segment::path(&disk.segments, segment)) }
+        if disk.is_lost() {
+            Err(io::ErrorKind::NotFound.into())
+        } else {
+            act(&disk.calls, &segment::path(&disk.segments, segment))
+        }
     }
 
     /// Looks whether the disks are still there, and whether those that have failed work again.
@@ -163,7 +185,7 @@ impl Disks {
 
     pub(super) fn unlock(&self) {
         for disk in &self.all {
-            let _ends_with_the_process = disk.marker.lock().as_ref().map(|marker| marker.lock.unlock());
+            let _ends_with_the_process = disk.marker.lock().as_ref().map(|marker| marker.lock.quick(File::unlock));
         }
     }
 

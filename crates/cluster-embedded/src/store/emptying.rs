@@ -6,7 +6,6 @@ use super::error::BlockError;
 use super::log::sync_folder;
 use super::open::{COPY, write_again};
 use super::{Blockstore, lock, segment};
-use std::fs::File;
 
 /// A disk that needs attention, by the folder that the configuration names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,18 +55,17 @@ impl Blockstore {
         if disk.is_lost() {
             return Err(BlockError::Busy(format!("the disk {} has just failed", disk.name())));
         }
-        let copied = File::create(&copy).and_then(|to| write_again(&from, &to));
-        if let Err(error) = copied.and_then(|()| std::fs::rename(&copy, segment::path(&disk.segments, number))) {
-            let _missing = std::fs::remove_file(&copy);
+        let copied = source.calls.open(&from).and_then(|from| write_again(&from, &disk.calls.create(&copy)?));
+        if let Err(error) = copied.and_then(|()| disk.calls.rename(&copy, &segment::path(&disk.segments, number))) {
+            let _missing = disk.calls.remove(&copy);
             return Err(BlockError::Io(format!("cannot copy {} to {}: {error}", from.display(), disk.name())));
         }
-        sync_folder(&disk.segments)?;
+        sync_folder(disk)?;
         lock(&self.log).set_place(number, target);
         self.files.close(number);
         // A disk that is emptied because it fails may be read-only by now.
-        if let Err(error) = std::fs::remove_file(&from)
-            .map_err(|e| BlockError::io(&from, &e))
-            .and_then(|()| sync_folder(&source.segments))
+        if let Err(error) =
+            source.calls.remove(&from).map_err(|e| BlockError::io(&from, &e)).and_then(|()| sync_folder(source))
         {
             tracing::warn!(%error, "a segment was copied to another disk, but cannot be removed from this one");
         }

@@ -1,9 +1,9 @@
 //! Keeps a limited number of segment files open. The least recently used one is closed first.
 
+use super::calls::{Calls, DiskFile};
 use super::disks::Disks;
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
@@ -17,8 +17,10 @@ pub(super) struct Files {
 
 #[derive(Default)]
 struct Open {
-    files: HashMap<u32, (Arc<File>, u64)>,
+    files: HashMap<u32, (Arc<DiskFile>, u64)>,
     uses: u64,
+    /// How often a file was closed because it has changed.
+    closes: u64,
 }
 
 impl Files {
@@ -27,7 +29,7 @@ impl Files {
     }
 
     /// Returns the file of a segment for reading.
-    pub(super) fn get(&self, segment: u32) -> io::Result<Arc<File>> {
+    pub(super) fn get(&self, segment: u32) -> io::Result<Arc<DiskFile>> {
         let mut open = self.open.lock();
         open.uses += 1;
         let now = open.uses;
@@ -35,17 +37,23 @@ impl Files {
             *used = now;
             return Ok(Arc::clone(file));
         }
-        let file = Arc::new(self.disks.with_file(segment, |path| File::open(path))?);
-        if open.files.len() >= OPEN_MAX {
-            let oldest = open.files.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
-            oldest.and_then(|number| open.files.remove(&number));
-        }
-        open.files.insert(segment, (Arc::clone(&file), now));
+        let closes = open.closes;
+        // No file is opened or closed under the lock: a disk that hangs must not hold up reads of the others.
+        drop(open);
+        let file = Arc::new(self.disks.with_file(segment, Calls::open)?);
+        let mut open = self.open.lock();
+        let oldest = open.files.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
+        let evicted = oldest.filter(|_| open.files.len() >= OPEN_MAX).and_then(|number| open.files.remove(&number));
+        let replaced = (open.closes == closes).then(|| open.files.insert(segment, (Arc::clone(&file), now)));
+        drop((open, evicted, replaced));
         Ok(file)
     }
 
     /// Closes the file of a segment that is being removed.
     pub(super) fn close(&self, segment: u32) {
-        self.open.lock().files.remove(&segment);
+        let mut open = self.open.lock();
+        open.closes += 1;
+        let closed = open.files.remove(&segment);
+        drop((open, closed));
     }
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-const OLDER: &str = "it is in an older state than the peer has left it in. If the newer one is lost, \
+pub(super) const OLDER: &str = "it is in an older state than the peer has left it in. If the newer one is lost, \
                      `ipfs-cluster-service embedded rebuild` accepts this one";
 
 /// The content of the file: `ID NUMBER`.
@@ -26,9 +26,18 @@ impl Generation {
         disk.segments.with_file_name("generation")
     }
 
-    fn read(disk: &Disk) -> Option<Self> {
-        let text = std::fs::read_to_string(Self::path(disk)).ok()?;
-        let (id, number) = text.trim().split_once(' ')?;
+    /// `None` if the disk has no valid one. One that cannot be read can be any.
+    fn read(disk: &Disk) -> Result<Option<Self>, BlockError> {
+        let path = Self::path(disk);
+        match disk.calls.read(&path) {
+            Ok(bytes) => Ok(Self::parse(&bytes)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(BlockError::io(&path, &error)),
+        }
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let (id, number) = str::from_utf8(bytes).ok()?.trim().split_once(' ')?;
         Some(Self { id: id.to_owned(), number: number.parse().ok()? })
     }
 
@@ -41,16 +50,20 @@ impl Generation {
     }
 }
 
+pub(super) fn is_older(disk: &Disk, index: &Index) -> Result<bool, BlockError> {
+    Generation::read(disk)?.map_or(Ok(false), |found| found.is_behind(index))
+}
+
 /// Gives up the disks that are in an older state. Call this before their segments are read.
 pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
     let mut ids = BTreeSet::new();
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
-        let Some(found) = Generation::read(disk) else { continue };
+        let Ok(Some(found)) = Generation::read(disk).map_err(|error| disk.lose(error.to_string())) else { continue };
         if found.is_behind(index)? {
             disk.lose(OLDER.into());
         } else if !ids.insert(found.id) {
             // It is a copy of another listed disk, and goes its own way from now on.
-            let _read_only = std::fs::remove_file(Generation::path(disk));
+            let _read_only = disk.calls.remove(&Generation::path(disk));
         }
     }
     Ok(())
@@ -75,7 +88,7 @@ impl Blockstore {
     fn advance_generation(&self, disk: &Disk) -> Result<(), BlockError> {
         let path = Generation::path(disk);
         let failed = |error| BlockError::io(&path, &error);
-        let last = Generation::read(disk).map_or_else(Generation::first, Ok).map_err(failed)?;
+        let last = Generation::read(disk)?.map_or_else(Generation::first, Ok).map_err(failed)?;
         if last.is_behind(&self.index)? {
             disk.lose(OLDER.into());
         }
@@ -84,7 +97,9 @@ impl Blockstore {
             return Ok(());
         }
         let number = last.number.saturating_add(1);
-        file::replace(&path, format!("{} {number}\n", last.id).as_bytes(), PRIVATE).map_err(failed)?;
+        let text = format!("{} {number}\n", last.id);
+        let file = path.clone();
+        disk.calls.slow(move || file::replace(&file, text.as_bytes(), PRIVATE)).map_err(failed)?;
         Ok(self.index.set_generation(&last.id, number)?)
     }
 }

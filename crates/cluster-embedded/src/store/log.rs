@@ -1,6 +1,7 @@
 //! Appends blocks to the last segment, and keeps track of what was appended since the last sync.
 
-use super::disks::Disks;
+use super::calls::{Calls, DiskFile};
+use super::disks::{Disk, Disks};
 use super::error::BlockError;
 use super::lease::Position;
 use super::records::Records;
@@ -8,7 +9,6 @@ use super::segment::{Key, Location, MAGIC, path, record_len};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
 use std::sync::Arc;
 
 /// A block that is to be written to a segment.
@@ -28,7 +28,7 @@ pub(super) struct Log {
     held: Vec<u64>,
     active: Option<Active>,
     /// The segments that were written to since the last sync. The active one is the last.
-    unsynced: Vec<(u32, Arc<File>)>,
+    unsynced: Vec<(u32, Arc<DiskFile>)>,
     /// The blocks that have no row in the index yet.
     fresh: Vec<(Key, Location)>,
     unsynced_bytes: u64,
@@ -45,7 +45,7 @@ pub(super) struct Log {
 
 struct Active {
     number: u32,
-    file: Arc<File>,
+    file: Arc<DiskFile>,
     len: u64,
 }
 
@@ -53,16 +53,15 @@ impl Active {
     /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the
     /// loss.
     fn is_intact(&self, disks: &Disks) -> bool {
-        let both = disks
-            .with_file(self.number, |path| std::fs::metadata(path))
-            .and_then(|named| Ok((named, self.file.metadata()?)));
+        let named = disks.with_file(self.number, Calls::metadata);
+        let both = named.and_then(|named| Ok((named, self.file.quick(File::metadata)?)));
         both.is_ok_and(|(named, open)| named.ino() == open.ino() && open.len() >= self.len)
     }
 }
 
 /// What a sync must write.
 pub(super) struct Unsynced {
-    pub(super) files: Vec<(u32, Arc<File>)>,
+    pub(super) files: Vec<(u32, Arc<DiskFile>)>,
     pub(super) fresh: Vec<(Key, Location)>,
     pub(super) ticket: u64,
     /// The segment that becomes the checkpoint after the sync, if any.
@@ -103,7 +102,8 @@ impl Log {
             && number + 1 == self.next
             && !self.disks.all[disk].is_emptied
         {
-            let file = match OpenOptions::new().write(true).open(&path).map_err(|e| BlockError::io(&path, &e)) {
+            let opened = self.disks.all[disk].calls.open_with(OpenOptions::new().write(true), &path);
+            let file = match opened.map_err(|e| BlockError::io(&path, &e)) {
                 Err(error) if self.disks.note_failure(disk, &error) => return Ok(()),
                 file => file?,
             };
@@ -146,6 +146,20 @@ impl Log {
         self.set_size(segment, None);
         self.disks.set_place(segment, disk);
         self.set_size(segment, size);
+    }
+
+    /// Records a segment of a disk that has returned. Nothing more is written to it.
+    pub(super) fn add_segment(&mut self, segment: u32, disk: usize, size: u64) {
+        self.set_place(segment, disk);
+        self.shorten(segment, Some(size));
+    }
+
+    /// Returns a number for a segment that is not written here. The next block starts a later one.
+    pub(super) fn take_number_above(&mut self, used: u32) -> u32 {
+        self.seal();
+        let number = self.next.max(used + 1);
+        self.next = number + 1;
+        number
     }
 
     pub(super) fn sizes(&self) -> &BTreeMap<u32, u64> {
@@ -205,12 +219,12 @@ impl Log {
             return Err(BlockError::Io(format!("the disk {} has failed", disk.name())));
         }
         let refused = |e| BlockError::io(&path, &e);
-        let file = OpenOptions::new().write(true).create_new(true).open(&path).map_err(refused)?;
+        let file = disk.calls.open_with(OpenOptions::new().write(true).create_new(true), &path).map_err(refused)?;
         // The segment is recorded before anything can fail, so that its number is not used again.
         disks.set_place(number, at);
         self.set_size(number, Some(MAGIC.len() as u64));
-        file.write_all_at(&MAGIC, 0).map_err(refused)?;
-        sync_folder(&disk.segments)?;
+        file.quick(|file| file.write_all_at(&MAGIC, 0)).map_err(refused)?;
+        sync_folder(disk)?;
         self.active = Some(Active { number, file: Arc::new(file), len: MAGIC.len() as u64 });
         self.rolled = true;
         Ok(())
@@ -235,7 +249,7 @@ impl Log {
 
     /// Must be called when a sync of these segments has failed. Nobody knows which of their data is on the device, so
     /// nothing more is written to them.
-    pub(super) fn give_up(&mut self, segments: &[(u32, Arc<File>)]) {
+    pub(super) fn give_up(&mut self, segments: &[(u32, Arc<DiskFile>)]) {
         // Otherwise callers would get this failure again until the next append.
         self.ticket += 1;
         let among = |active: &Active| segments.iter().any(|(number, _)| *number == active.number);
@@ -252,7 +266,7 @@ impl Log {
 
     /// Removes a deleted segment from the list.
     pub(super) fn forget(&mut self, segment: u32) {
-        self.set_size(segment, None);
+        self.shorten(segment, None);
         self.disks.set_place(segment, 0);
     }
 }
@@ -262,7 +276,8 @@ pub(super) fn bytes_of(entries: &[Entry<'_>]) -> u64 {
     entries.iter().map(|entry| record_len(usize::from(entry.key.size()) + 4, entry.data.len())).sum()
 }
 
-/// Makes the creation and removal of files in a folder durable.
-pub(super) fn sync_folder(folder: &Path) -> Result<(), BlockError> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|e| BlockError::io(folder, &e))
+/// Makes the creation and removal of segments on a disk durable.
+pub(super) fn sync_folder(disk: &Disk) -> Result<(), BlockError> {
+    let folder = disk.calls.open(&disk.segments);
+    folder.and_then(|folder| folder.slow(File::sync_all)).map_err(|e| BlockError::io(&disk.segments, &e))
 }

@@ -5,6 +5,7 @@
 //! A block is synced before its row is written to the index, so that a row never refers to a missing block. At the
 //! start, the last segments are read and missing rows are added. Therefore the index need not be synced.
 
+mod calls;
 mod collect;
 mod damage;
 mod disks;
@@ -18,10 +19,12 @@ mod lease;
 mod log;
 mod open;
 mod records;
+mod returning;
 mod room;
 mod segment;
 mod unindexed;
 
+pub(crate) use calls::{Calls, DiskFile};
 pub use collect::{Collected, Root};
 pub(crate) use disks::{Folder, Marker};
 pub(crate) use emptying::DiskState;
@@ -305,7 +308,9 @@ impl Blockstore {
 
     fn sync_files(&self, unsynced: &Unsynced) -> Result<(), BlockError> {
         for (number, file) in &unsynced.files {
-            if let Err(error) = file.sync_data().map_err(|e| BlockError::io(&self.disks.path(*number), &e)) {
+            if let Err(error) =
+                file.slow(std::fs::File::sync_data).map_err(|e| BlockError::io(&self.disks.path(*number), &e))
+            {
                 self.disks.note_failure(self.disks.place(*number), &error);
                 return Err(error);
             }

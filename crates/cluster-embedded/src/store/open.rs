@@ -1,6 +1,7 @@
 //! Opens the store. Incomplete records at the end are cut off after a crash, and missing rows are added to the index.
 
-use super::disks::{Disks, Folder};
+use super::calls::{Calls, DiskFile};
+use super::disks::{Disk, Disks, Folder};
 use super::error::BlockError;
 use super::files::Files;
 use super::group::Group;
@@ -14,7 +15,7 @@ use cluster_types::store::{Datastore, StoreError};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ impl Blockstore {
     /// # Errors
     /// When the folder or the store cannot be used.
     pub fn open(folder: &Path, store: Arc<dyn Datastore>, limits: Limits) -> Result<Self, BlockError> {
-        Self::open_on(vec![Folder { segments: folder.to_path_buf(), limits, marker: None }], store)
+        Self::open_on(vec![Folder { segments: folder.into(), limits, calls: Calls::default(), marker: None }], store)
     }
 
     /// As [`open`](Self::open), with further disks after the first folder. If one of those fails, the others are used.
@@ -112,10 +113,16 @@ impl Blockstore {
 
 /// Whether this folder exists and has any segments.
 pub(crate) fn has_segments(folder: &Path) -> bool {
-    sizes(folder).is_ok_and(|sizes| !sizes.is_empty())
+    list(folder).is_ok_and(|sizes| !sizes.is_empty())
 }
 
-fn sizes(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
+/// The segments in a folder, with their sizes. A large disk has 100,000 of them.
+pub(super) fn sizes(calls: &Calls, folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
+    let folder = folder.to_owned();
+    calls.slow(move || list(&folder))
+}
+
+fn list(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
     let mut sizes = BTreeMap::new();
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
@@ -133,8 +140,8 @@ fn sizes(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
 fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, BlockError> {
     let mut found = BTreeMap::<u32, Vec<(usize, u64)>>::new();
     for (at, disk) in disks.all.iter().enumerate().filter(|(_, disk)| !disk.is_lost()) {
-        let _missing = std::fs::remove_file(disk.segments.join(COPY));
-        match sizes(&disk.segments).map_err(|e| BlockError::io(&disk.segments, &e)) {
+        let _missing = disk.calls.remove(&disk.segments.join(COPY));
+        match sizes(&disk.calls, &disk.segments).map_err(|e| BlockError::io(&disk.segments, &e)) {
             Ok(sizes) => sizes.into_iter().for_each(|(number, size)| found.entry(number).or_default().push((at, size))),
             Err(error) if at == 0 => return Err(error),
             Err(error) => disk.lose(error.to_string()),
@@ -153,8 +160,8 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
             if is_twice || is_unknown {
                 last += 1;
                 new = last;
-                let renamed = std::fs::rename(path(folder, number), path(folder, new));
-                match renamed.map_err(|e| BlockError::io(folder, &e)).and_then(|()| sync_folder(folder)) {
+                let renamed = disks.all[at].calls.rename(&path(folder, number), &path(folder, new));
+                match renamed.map_err(|e| BlockError::io(folder, &e)).and_then(|()| sync_folder(&disks.all[at])) {
                     Ok(()) => {}
                     Err(error) if at == 0 => return Err(error),
                     Err(error) => disks.all[at].lose(error.to_string()),
@@ -182,15 +189,16 @@ fn recover(
     let (mut rows, mut blocks) = (Vec::new(), 0_u64);
     for (number, size) in sizes.clone().split_off(&checkpoint) {
         *at = number;
-        let (folder, path) = (&disks.of(number).segments, disks.path(number));
+        let disk = disks.of(number);
+        let path = disks.path(number);
         let refused = |e| BlockError::io(&path, &e);
-        let mut scan = match Scan::open(&path) {
+        let mut scan = match Scan::open(&disk.calls, &path) {
             Ok(scan) => scan,
             // The segment was created, but nothing in it was synced before the crash.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                std::fs::remove_file(&path).map_err(refused)?;
+                disk.calls.remove(&path).map_err(refused)?;
                 sizes.remove(&number);
-                sync_folder(folder)?;
+                sync_folder(disk)?;
                 continue;
             }
             Err(error) => return Err(refused(error)),
@@ -198,23 +206,22 @@ fn recover(
         if !scan.has_magic {
             // After a power failure, the beginning of a new file can be empty.
             tracing::warn!(segment = %path.display(), "the beginning of a segment was damaged");
-            write_magic(&path).map_err(refused)?;
+            change(disk, &path, |file| file.write_all_at(&MAGIC, 0)).map_err(refused)?;
         }
         let mut is_renewed = false;
         while let Some(record) = scan.next_good().map_err(refused)? {
-            let offset = (scan.offset() - record.bytes.len() as u64) as u32;
-            let length = record.data_len() as u32;
-            let location = Location { segment: number, offset, length, flags: record.flags };
+            let location = record.location(number, scan.offset());
             // After an interrupted collection, a block can be in two places. The later one counts.
             let is_current = |row: Location| {
-                row == location || (row.segment, row.offset) > (number, offset) && sizes.contains_key(&row.segment)
+                row == location
+                    || (row.segment, row.offset) > (number, location.offset) && sizes.contains_key(&row.segment)
             };
             if index.get(&record.key)?.is_some_and(is_current) {
                 continue;
             }
             if !std::mem::replace(&mut is_renewed, true) {
-                renew(folder, &path)?;
-                scan = Scan::open(&path).map_err(refused)?;
+                renew(disk, &path)?;
+                scan = Scan::open(&disk.calls, &path).map_err(refused)?;
                 continue;
             }
             rows.push((record.key, location));
@@ -236,7 +243,7 @@ fn recover(
                 damaged.entry(number).or_insert(kept);
             } else if index.behind(number, kept)?.is_empty() {
                 tracing::warn!(segment = %path.display(), kept, cut = rest, "truncating an incomplete segment");
-                cut(&path, kept).map_err(refused)?;
+                change(disk, &path, move |file| file.set_len(kept)).map_err(refused)?;
                 sizes.insert(number, kept);
             } else {
                 // The index has rows for what lies behind this place, so it was synced once. This is not an incomplete
@@ -255,41 +262,40 @@ fn recover(
 /// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them:
 /// if one has failed before, Linux has marked their pages as clean. Without space for a copy, the segment is
 /// overwritten with its own bytes.
-fn renew(folder: &Path, segment: &Path) -> Result<(), BlockError> {
-    let copy = folder.join(COPY);
-    let copied =
-        File::create(&copy).and_then(|to| write_again(segment, &to)).and_then(|()| std::fs::rename(&copy, segment));
+pub(super) fn renew(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
+    let calls = &disk.calls;
+    let copy = disk.segments.join(COPY);
+    let write_to = |to| write_again(&calls.open(segment)?, &to);
+    let copied = calls.create(&copy).and_then(write_to).and_then(|()| calls.rename(&copy, segment));
     let renewed = copied.or_else(|error| {
-        let _missing = std::fs::remove_file(&copy);
+        let _missing = calls.remove(&copy);
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                write_again(segment, &OpenOptions::new().write(true).open(segment)?)
+                write_to(calls.open_with(OpenOptions::new().write(true), segment)?)
             }
             _ => Err(error),
         }
     });
     renewed.map_err(|e| BlockError::io(segment, &e))?;
-    sync_folder(folder)
+    sync_folder(disk)
 }
 
 /// Not `io::copy`: with that, a file system can share the extents instead of writing them.
-pub(super) fn write_again(segment: &Path, to: &File) -> io::Result<()> {
-    let (mut from, mut buffer, mut at) = (File::open(segment)?, vec![0; 1 << 20], 0);
-    while let read @ 1.. = from.read(&mut buffer)? {
-        to.write_all_at(&buffer[..read], at)?;
-        at += read as u64;
+pub(super) fn write_again(from: &DiskFile, to: &DiskFile) -> io::Result<()> {
+    let mut at = 0;
+    loop {
+        let bytes = from.read_some(at, 1 << 20)?;
+        let length = bytes.len() as u64;
+        if length == 0 {
+            return to.slow(File::sync_data);
+        }
+        to.quick(move |file| file.write_all_at(&bytes, at))?;
+        at += length;
     }
-    to.sync_data()
 }
 
-fn write_magic(path: &Path) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).open(path)?;
-    file.write_all_at(&MAGIC, 0)?;
-    file.sync_all()
-}
-
-fn cut(path: &Path, length: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).open(path)?;
-    file.set_len(length)?;
-    file.sync_all()
+/// Changes a segment durably.
+fn change(disk: &Disk, path: &Path, write: impl FnOnce(&File) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    let file = disk.calls.open_with(OpenOptions::new().write(true), path)?;
+    file.slow(move |file| write(file).and_then(|()| file.sync_all()))
 }

@@ -1,6 +1,7 @@
 //! Writes records to a segment. The data of large blocks is written without copying it. Small blocks are first copied
 //! into one buffer, together with the headers of all records.
 
+use super::calls::DiskFile;
 use super::log::Entry;
 use super::segment::write_record_head;
 use rustix::io::{Errno, pwritev};
@@ -67,37 +68,53 @@ impl<'a> Records<'a> {
     /// Writes all records, and returns their size in bytes. Large writes bypass the page cache if the system supports
     /// that: finding space in the cache takes longer than hashing the blocks, and content is rarely read directly after
     /// a large add.
-    pub(super) fn write(mut self, file: &File, mut offset: u64, uncached: &mut bool) -> io::Result<u64> {
+    pub(super) fn write(mut self, file: &DiskFile, offset: u64, uncached: &mut bool) -> io::Result<u64> {
         self.pieces.push(Piece::Buffered(self.from..self.buffer.len()));
         let bytes = |piece: &Piece<'a>| match piece {
             Piece::Buffered(range) => &self.buffer[range.clone()],
             Piece::Whole(data) => data,
         };
-        let mut slices: Vec<IoSlice<'_>> = self.pieces.iter().map(bytes).map(IoSlice::new).collect();
-        let mut left = &mut slices[..];
-        // Skips empty parts at the front. Otherwise a write of 0 bytes would look like a full device.
-        IoSlice::advance_slices(&mut left, 0);
-        while !left.is_empty() {
-            let pieces = &left[..left.len().min(PIECES_MAX)];
-            let drops = *uncached && self.bytes >= UNCACHED_MIN;
-            match if drops { pwritev_uncached(file, pieces, offset) } else { pwritev(file, pieces, offset) } {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => {
-                    offset += written as u64;
-                    IoSlice::advance_slices(&mut left, written);
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) if drops => *uncached = false,
-                Err(error) => return Err(error.into()),
+        let pieces: Vec<&[u8]> = self.pieces.iter().map(bytes).collect();
+        let drops = *uncached && self.bytes >= UNCACHED_MIN;
+        let has_dropped = match file.direct() {
+            Some(file) => write_all(file, &pieces, offset, drops)?,
+            // A call that is left behind must own its data.
+            None => {
+                let all = pieces.concat();
+                file.quick(move |file| write_all(file, &[&all], offset, drops))?
             }
-        }
+        };
+        *uncached &= has_dropped == drops;
         Ok(self.bytes)
     }
+}
+
+/// Returns whether it has bypassed the page cache. It tries that if `drops` is set.
+fn write_all(file: &File, pieces: &[&[u8]], mut offset: u64, mut drops: bool) -> io::Result<bool> {
+    let mut slices: Vec<IoSlice<'_>> = pieces.iter().copied().map(IoSlice::new).collect();
+    let mut left = &mut slices[..];
+    // Skips empty parts at the front. Otherwise a write of 0 bytes would look like a full device.
+    IoSlice::advance_slices(&mut left, 0);
+    while !left.is_empty() {
+        let pieces = &left[..left.len().min(PIECES_MAX)];
+        match if drops { pwritev_uncached(file, pieces, offset) } else { pwritev(file, pieces, offset) } {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => {
+                offset += written as u64;
+                IoSlice::advance_slices(&mut left, written);
+            }
+            Err(Errno::INTR) => {}
+            Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) if drops => drops = false,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(drops)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::calls::Calls;
     use crate::store::segment::{LEAF, MAGIC, Scan};
 
     /// More parts than one write accepts, with small and large blocks mixed.
@@ -114,9 +131,10 @@ mod tests {
         let mut buffer = vec![9; 9];
         let mut records = Records::new(&mut buffer);
         data.iter().for_each(|data| records.push(&Entry { key: key(data), flags: LEAF, data }));
-        let bytes = records.write(&file, MAGIC.len() as u64, &mut true).expect("written");
+        let bytes =
+            records.write(&DiskFile::new(file, Calls::default()), MAGIC.len() as u64, &mut true).expect("written");
 
-        let mut scan = Scan::open(&path).expect("a segment");
+        let mut scan = Scan::open(&Calls::default(), &path).expect("a segment");
         for data in &data {
             let record = scan.next_good().expect("read").expect("a record");
             assert!(record.key == key(data) && record.bytes[record.data_at..] == data[..]);

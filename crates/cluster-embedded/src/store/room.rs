@@ -1,6 +1,7 @@
 //! Limits the space that blocks can take: to a number of bytes, and so that some space on the device stays free for
 //! others, such as the peer's datastore.
 
+use super::calls::Calls;
 use super::error::BlockError;
 use cluster_component::tasks::blocking;
 use std::os::unix::fs::MetadataExt;
@@ -54,6 +55,7 @@ impl Size {
 pub(super) struct Room {
     folder: PathBuf,
     limits: Limits,
+    calls: Calls,
     /// How much can be written before the device is measured again.
     unlooked: AtomicU64,
     /// The most bytes that blocks can take, when the device was last measured.
@@ -71,14 +73,15 @@ struct Measured {
 }
 
 impl Room {
-    pub(super) fn new(folder: &Path, limits: Limits) -> Self {
+    pub(super) fn new(folder: &Path, limits: Limits, calls: Calls) -> Self {
         let zero = || AtomicU64::new(0);
-        Self { folder: folder.to_path_buf(), limits, unlooked: zero(), most: zero() }
+        Self { folder: folder.to_path_buf(), limits, calls, unlooked: zero(), most: zero() }
     }
 
     fn measure(&self) -> Result<Measured, BlockError> {
-        let system =
-            blocking(|| rustix::fs::statvfs(&self.folder)).map_err(|e| BlockError::io(&self.folder, &e.into()))?;
+        let folder = self.folder.clone();
+        let system = blocking(|| self.calls.quick(move || Ok(rustix::fs::statvfs(&folder)?)));
+        let system = system.map_err(|e| BlockError::io(&self.folder, &e))?;
         let size = system.f_blocks.saturating_mul(system.f_frsize);
         let free = system.f_bavail.saturating_mul(system.f_frsize);
         Ok(Measured { size, free, reserved: self.limits.reserved.bytes(size), most: self.limits.most.bytes(size) })
@@ -99,7 +102,7 @@ impl Room {
     /// The ID of the device, and the bytes that blocks can still take there.
     pub(super) fn spare_on_device(&self) -> Result<(u64, u64), BlockError> {
         let Measured { free, reserved, .. } = self.measure()?;
-        let folder = blocking(|| std::fs::metadata(&self.folder)).map_err(|e| BlockError::io(&self.folder, &e))?;
+        let folder = blocking(|| self.calls.metadata(&self.folder)).map_err(|e| BlockError::io(&self.folder, &e))?;
         Ok((folder.dev(), free.saturating_sub(reserved)))
     }
 
@@ -144,6 +147,10 @@ fn segment_max(device: u64) -> u64 {
 mod tests {
     use super::*;
 
+    fn room_in(folder: &Path, limits: Limits) -> Room {
+        Room::new(folder, limits, Calls::default())
+    }
+
     #[test]
     fn segments_are_smaller_on_a_small_device() {
         let mebibytes = [8, 160, 4_096, 1 << 20].map(|device: u64| segment_max(device << 20) >> 20);
@@ -153,8 +160,8 @@ mod tests {
     #[test]
     fn reserved_space_stays_free() {
         let folder = tempfile::tempdir().expect("a folder");
-        let free = Room::new(folder.path(), Limits::NONE).on_device().expect("a device");
-        let room = |reserved| Room::new(folder.path(), Limits { reserved: Size::Bytes(reserved), ..Limits::NONE });
+        let free = room_in(folder.path(), Limits::NONE).on_device().expect("a device");
+        let room = |reserved| room_in(folder.path(), Limits { reserved: Size::Bytes(reserved), ..Limits::NONE });
 
         assert_eq!(room(free / 2).check(0, 1 << 10), Ok(()));
         let full = room(u64::MAX).check(0, 1).expect_err("nothing is free");
@@ -166,7 +173,7 @@ mod tests {
     #[test]
     fn space_used_by_other_programs_is_noticed() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut room = Room::new(folder.path(), Limits::NONE);
+        let mut room = room_in(folder.path(), Limits::NONE);
         room.check(0, 1).expect("room");
         room.limits.reserved = Size::Bytes(u64::MAX);
 
@@ -179,7 +186,7 @@ mod tests {
     #[test]
     fn a_full_node_has_space_as_soon_as_the_device_grows() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut room = Room::new(folder.path(), Limits { most: Size::Share(1), ..Limits::NONE });
+        let mut room = room_in(folder.path(), Limits { most: Size::Share(1), ..Limits::NONE });
         let held = room.measure().expect("a device").most;
         room.check(held - 1, 1).expect("exactly full");
         assert!(room.check(held, 1).is_err());

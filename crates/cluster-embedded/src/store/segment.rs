@@ -10,9 +10,9 @@
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 
+use super::calls::{Calls, Reader};
 use super::log::Entry;
 use cid::multihash::Multihash;
-use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
@@ -111,6 +111,12 @@ impl Record {
         Entry { key: self.key, flags: self.flags, data: &self.bytes[self.data_at..] }
     }
 
+    /// Where it is, if it ends at this offset.
+    pub(super) fn location(&self, segment: u32, end: u64) -> Location {
+        let offset = (end - self.bytes.len() as u64) as u32;
+        Location { segment, offset, length: self.data_len() as u32, flags: self.flags }
+    }
+
     pub(super) fn matches_hash(&self) -> bool {
         dag::hash::verify(&cid::Cid::new_v1(dag::RAW, self.key), &self.bytes[self.data_at..])
     }
@@ -137,7 +143,7 @@ pub(super) fn number_of(name: &str) -> Option<u32> {
 }
 
 /// Reads the records of a segment in order.
-pub(super) struct Scan<R = BufReader<File>> {
+pub(super) struct Scan<R = BufReader<Reader>> {
     file: R,
     offset: u64,
     /// Whether the file begins as a segment must.
@@ -148,8 +154,8 @@ pub(super) struct Scan<R = BufReader<File>> {
 
 impl Scan {
     /// Starts at the first record. Returns an error if the file is a segment of another version.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
-        Self::new(BufReader::with_capacity(1 << 20, File::open(path)?))
+    pub(super) fn open(calls: &Calls, path: &Path) -> io::Result<Self> {
+        Self::new(BufReader::with_capacity(1 << 20, calls.open(path)?.reader()))
     }
 }
 

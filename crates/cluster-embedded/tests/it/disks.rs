@@ -308,3 +308,102 @@ async fn the_disks_of_another_peer_are_left_alone_until_a_rebuild_takes_them_eve
 
     assert_eq!(missing(&restarted(made, shelf.config("5MB", &capacities)).await, 12).await, [0; 0]);
 }
+
+/// Runs the node until no disk is lost.
+async fn until_all_are_back(made: &Made) {
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
+    let are_back = async {
+        while !warnings(made).await.is_empty() {
+            made.clock.advance(Duration::from_secs(10));
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), are_back).await.expect("in time");
+    tasks.stop().await;
+}
+
+#[tokio::test]
+async fn a_disk_that_returns_is_used_without_a_restart() {
+    for is_away_at_the_start in [false, true] {
+        let shelf = Shelf::new();
+        let config = shelf.config("0", &["20MB"; 3]);
+        let mut made = filled(config.clone(), 12).await;
+        let away = shelf.unmount(1);
+        if is_away_at_the_start {
+            made = restarted(made, config.clone()).await;
+        }
+        assert!(made.node.repo_gc().await.is_err());
+        assert_eq!(missing(&made, 12).await, [2, 3, 8, 9]);
+        fill(&made, [2, 12, 13]).await;
+
+        shelf.mount(1, &away);
+        until_all_are_back(&made).await;
+
+        made.node.repo_gc().await.expect("collected");
+        let before = segments(&shelf.disk(1));
+        fill(&made, 14..24).await;
+        assert!(segments(&shelf.disk(1)).iter().any(|segment| !before.contains(segment)));
+        assert_eq!(missing(&made, 24).await, [0; 0]);
+        assert_eq!(missing(&restarted(made, config).await, 24).await, [0; 0]);
+    }
+}
+
+#[tokio::test]
+async fn segments_that_the_index_does_not_know_are_read_when_their_disk_returns() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let (folder, store) = stopped(filled(config.clone(), 8).await).await;
+    let away = shelf.unmount(1);
+    drop(Repository::rebuild(&shelf.config("0", &["20MB"]), folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+    fs::remove_dir(shelf.disk(1)).expect("removed");
+    let made = reopen_with(config.clone(), folder, store);
+    // These use the number of one of its segments again.
+    fill(&made, 8..12).await;
+    assert_eq!(missing(&made, 12).await, [2, 3, 6, 7]);
+
+    shelf.mount(1, &away);
+    until_all_are_back(&made).await;
+
+    made.node.repo_gc().await.expect("collected");
+    assert_eq!(missing(&made, 12).await, [0; 0]);
+    assert_eq!(missing(&restarted(made, config).await, 12).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn an_empty_marker_makes_an_empty_folder_the_replacement_of_a_disk() {
+    let shelf = Shelf::new();
+    let made = filled(shelf.config("0", &["20MB"]), 2).await;
+    shelf.unmount(0);
+    assert!(made.node.repo_gc().await.is_err());
+    assert!(warnings(&made).await.contains(&format!("touch {}/marker", shelf.disk(0).display())));
+
+    fs::write(shelf.disk(0).join("marker"), "").expect("written");
+    until_all_are_back(&made).await;
+
+    fill(&made, 0..4).await;
+    made.node.repo_gc().await.expect("collected");
+    assert_eq!(missing(&restarted(made, shelf.config("0", &["20MB"])).await, 4).await, [0; 0]);
+}
+
+/// Opening a pipe waits for its other end, as a call to a dead server does.
+#[tokio::test]
+async fn a_disk_that_hangs_is_given_up_until_it_answers_and_the_others_go_on() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let made = restarted(filled(config.clone(), 4).await, config).await;
+    let segment = segments(&shelf.disk(0)).remove(0);
+    let aside = shelf.0.path().join("aside");
+    fs::rename(&segment, &aside).expect("moved");
+    assert!(Command::new("mkfifo").arg(&segment).status().expect("mkfifo runs").success());
+
+    assert_eq!(missing(&made, 4).await, [0, 1]);
+    assert!(warnings(&made).await.contains("does not answer"));
+    fill(&made, 4..8).await;
+    assert!(made.node.repo_gc().await.is_err());
+
+    drop(fs::File::create(&segment).expect("the reader waits"));
+    fs::rename(&aside, &segment).expect("moved");
+    until_all_are_back(&made).await;
+    assert_eq!(missing(&made, 8).await, [0; 0]);
+}

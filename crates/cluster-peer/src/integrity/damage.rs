@@ -5,6 +5,7 @@
 //! not remember damage.
 
 use super::Integrity;
+use bytes::Bytes;
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::{ConnectorError, TrackerError};
@@ -142,23 +143,36 @@ impl Integrity {
     /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer does not
     /// hold any more.
     pub(crate) fn resume_repairs(&self) -> Result<(), TrackerError> {
-        let mut after = MARK.to_vec();
-        loop {
-            let rows = self.durable.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
+        self.each_page_of_marks(|keys| {
             let (mut events, mut stale) = (Vec::new(), Batch::new());
-            for key in rows.iter().map(|(key, _)| key).take_while(|key| key.starts_with(MARK)) {
+            for key in keys {
                 match Cid::from_sort_key(&key[MARK.len()..]) {
                     Ok(cid) if self.has_copy(&cid)? => events.push(Event::Damaged(cid, NOTICED.to_owned())),
-                    _ => stale.delete(Table::Peer, key.clone()),
+                    _ => stale.delete(Table::Peer, key),
                 }
-                after = key.to_vec();
-            }
-            if events.is_empty() && stale.is_empty() {
-                return Ok(());
             }
             self.metrics.unrepaired_copies.add(events.len() as i64);
             self.index()?.take(events)?;
-            self.durable.write(stale)?;
+            Ok(self.durable.write(stale)?)
+        })
+    }
+
+    /// Ends the pauses of the repairs that have failed.
+    fn retry_repairs(&self) -> Result<(), TrackerError> {
+        self.each_page_of_marks(|keys| {
+            let cids = keys.iter().filter_map(|key| Cid::from_sort_key(&key[MARK.len()..]).ok());
+            Ok(self.index()?.take(cids.map(Event::Recover).collect())?)
+        })
+    }
+
+    fn each_page_of_marks(&self, visit: impl Fn(Vec<Bytes>) -> Result<(), TrackerError>) -> Result<(), TrackerError> {
+        let mut after = Bytes::from_static(MARK);
+        loop {
+            let rows = self.durable.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
+            let keys = Vec::from_iter(rows.into_iter().map(|(key, _)| key).take_while(|key| key.starts_with(MARK)));
+            let Some(last) = keys.last() else { return Ok(()) };
+            after = last.clone();
+            visit(keys)?;
         }
     }
 
@@ -175,6 +189,9 @@ impl Integrity {
             if reports.contains(&Damage::Unknown) {
                 self.checks.forget_all();
                 self.index.upgrade().inspect(|index| index.doubt_daemon());
+                if let Err(error) = blocking(|| self.retry_repairs()) {
+                    tracing::warn!(%error, "cannot retry the repairs now");
+                }
             }
         }
     }
