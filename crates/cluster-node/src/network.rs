@@ -63,7 +63,7 @@ fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
 }
 
 /// Parses addresses. The check of the section has already refused invalid ones.
-fn addresses(texts: &[String]) -> Vec<Multiaddr> {
+pub(crate) fn addresses(texts: &[String]) -> Vec<Multiaddr> {
     texts.iter().filter_map(|text| cluster_types::address::parse(text).ok()).collect()
 }
 

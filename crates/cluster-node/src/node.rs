@@ -78,6 +78,8 @@ impl Node {
                     return Err(error);
                 }
             };
+            let configured = crate::network::addresses(&configuration.cluster.peer_addresses);
+            wired.cluster.set_contacts([configuration.bootstrap.clone(), configured].concat());
             let node = Self {
                 identity,
                 rpc: base.rpc,

@@ -34,17 +34,30 @@ impl MainCluster {
         Ok(())
     }
 
+    /// Whether the metrics of one of these peers are on their way.
+    pub(super) async fn are_metrics_of_any_coming(&self, peers: &[PeerId]) -> bool {
+        !peers.is_empty() && self.choice().await.is_ok_and(|choice| self.is_any_unheard(&choice, peers))
+    }
+
+    fn is_any_unheard<'a>(&self, choice: &Choice, peers: impl IntoIterator<Item = &'a PeerId>) -> bool {
+        let gone = self.roster.draining();
+        let is_heard = |peer: &PeerId| choice.facts.of(peer).reach == Reach::Up && choice.lacking(peer).is_empty();
+        self.are_metrics_expected() && peers.into_iter().any(|peer| !gone.contains(peer) && !is_heard(peer))
+    }
+
+    fn are_metrics_expected(&self) -> bool {
+        self.parts.clock.now().mono < *self.unheard_until.lock()
+    }
+
     /// Whether metrics of a peer that could take pins are on their way. `dialed` are peers that may be connected soon.
     async fn are_metrics_coming(&self, choice: &Choice, dialed: &[PeerId]) -> Result<bool, ClusterError> {
-        if self.parts.clock.now().mono >= *self.unheard_until.lock() {
+        if !self.are_metrics_expected() {
             return Ok(false);
         }
         let mut others = self.roster.missing().await?;
         others.extend(self.parts.network.connected());
         others.extend(choice.facts.members.keys().chain(dialed));
-        let gone = self.roster.draining();
-        let is_heard = |peer: &PeerId| choice.facts.of(peer).reach == Reach::Up && choice.lacking(peer).is_empty();
-        Ok(others.iter().any(|peer| !gone.contains(peer) && !is_heard(peer)))
+        Ok(self.is_any_unheard(choice, &others))
     }
 
     /// Returns the peers that should hold a pin. The list is empty for a pin that every peer holds. If there are too

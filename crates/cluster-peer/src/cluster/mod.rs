@@ -30,6 +30,7 @@ mod merge;
 mod only_copies;
 mod pin;
 mod presence;
+mod readiness;
 mod replacing;
 mod requests;
 mod restore;
@@ -132,6 +133,8 @@ pub struct MainCluster {
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
     ready: watch::Sender<bool>,
+    /// Members that it has not met yet.
+    contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Whether it did not answer before that either. Other peers then do not count its copies.
@@ -213,6 +216,7 @@ impl MainCluster {
             state,
             alerts: Mutex::default(),
             ready,
+            contacts: Mutex::default(),
             daemon_answers: AtomicBool::new(false),
             daemon_is_down: AtomicBool::new(false),
             removed,

@@ -31,7 +31,7 @@ impl MainCluster {
         self.failed.send_replace(Some(reason));
     }
 
-    /// Waits until the pinset can be changed and the daemon answers. The API already works in the meantime.
+    /// Waits until the pinset can be changed, the daemon answers, and the members are heard. The API already works in the meantime.
     pub(super) async fn become_ready(self: Arc<Self>) {
         if let Err(error) = self.parts.consensus.ready().await {
             tracing::error!(%error, "the pinset is not ready");
@@ -50,6 +50,7 @@ impl MainCluster {
             tracing::info!("IPFS is ready. Peer ID: {id}");
         }
         self.ping_now().await;
+        self.meet_members().await;
         self.ready.send_replace(true);
         tracing::info!("** IPFS Cluster is READY **");
     }
