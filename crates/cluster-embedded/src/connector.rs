@@ -4,14 +4,14 @@ use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
 use crate::deny::Denylists;
 use crate::disks::{Accept, open_blocks};
-use crate::grace::{Grace, UPLOAD_GRACE};
+use crate::grace::Grace;
 use crate::identity;
 use crate::listing;
 use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
-use crate::store::{BlockError, Collected, Root};
+use crate::store::{BlockError, Collected};
 use crate::swarm::{Host, forget_round};
 use crate::transfer::Traffic;
 use crate::verify::Pass;
@@ -30,10 +30,10 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::explain::Announcement;
-use cluster_types::store::{Datastore, StoreError};
+use cluster_types::store::Datastore;
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::fmt;
 use std::path::PathBuf;
@@ -41,9 +41,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-
-/// The number of pins that are read from the pinset at a time.
-const ROOTS: usize = 1_000;
 
 /// The most origins of a pin that are connected to. As the connector `ipfshttp`.
 const ORIGINS_MAX: usize = 10;
@@ -97,7 +94,6 @@ pub struct Wanted {
 pub struct Embedded {
     pub(crate) node: Arc<Node>,
     id: PeerId,
-    pub(crate) folder: PathBuf,
     delivered: Delivered,
     /// The number of pins that were removed since the start.
     unpins: AtomicU64,
@@ -106,7 +102,7 @@ pub struct Embedded {
 
 impl fmt::Debug for Embedded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Embedded").field("folder", &self.folder).finish_non_exhaustive()
+        f.debug_struct("Embedded").field("folder", &self.node.own.folder).finish_non_exhaustive()
     }
 }
 
@@ -126,6 +122,7 @@ impl Embedded {
         let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
         let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
         let own = Arc::new(Own {
+            folder: parts.folder,
             keys,
             datastore,
             wanted: parts.wanted,
@@ -164,7 +161,6 @@ impl Embedded {
         Ok(Self {
             node: Arc::new(node),
             id,
-            folder: parts.folder,
             delivered: Delivered::default(),
             unpins: AtomicU64::new(0),
             metrics: parts.metrics,
@@ -202,42 +198,11 @@ impl Embedded {
 }
 
 impl Embedded {
-    /// The roots that the cluster needs, and that are stored here without a pin.
-    async fn spared(&self) -> Result<Vec<Cid>, ConnectorError> {
-        let mut roots = Vec::new();
-        let Some(mut pages) = self.node.own.wanted.as_ref().and_then(|wanted| Some(wanted.gc_roots.as_ref()?.roots()))
-        else {
-            return Ok(roots);
-        };
-        while let Some(page) = pages.try_next().await? {
-            let unpinned = self.node.blocking(move |node| {
-                let mut found = Vec::new();
-                for cid in page {
-                    let is_kept = node.pins.get(&cid)?.is_some_and(|held| held.depth.is_none());
-                    found.extend((!is_kept && node.store.size(&cid)?.is_some()).then_some(cid));
-                }
-                Ok::<_, BlockError>(found)
-            });
-            roots.extend(unpinned.await?);
-        }
-        Ok(roots)
-    }
-
     /// Collects garbage, except for what is in its grace. It waits for a collection that is running, which keeps what
     /// became garbage after it began.
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
-        let turn = Arc::clone(&self.node.own.removing).lock_owned().await;
-        // An upload can lose its lease while the roots are listed, and be too late for that list.
-        let lease = self.node.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
-        let spared = self.spared().await?;
-        let collected = self.node.blocking(move |node| {
-            let _held = (turn, lease);
-            node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
-            let collected = node.store.collect(|root| {
-                node.roots(root)?;
-                // After the pins, since a root gets its grace before it loses its pin.
-                node.in_grace()?.iter().chain(&spared).try_for_each(|cid| root(Root::Spared(**cid, None)))
-            });
+        let collected = self.node.removing(&[Grace::Uploaded, Grace::Unpinned], |node, roots| {
+            let collected = node.store.collect(roots);
             if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
                 && node.note_damaged(roots.iter().copied().map(Cid))?
             {
@@ -415,7 +380,7 @@ impl IpfsConnector for Embedded {
     }
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
-        self.check_pinset_is_back().await?;
+        self.node.check_pinset_is_back().await?;
         self.delivered.settle(&*self.node.clock).await;
         self.node.blocking(|node| node.end_grace(Grace::Unpinned, Duration::ZERO)).await?;
         self.collect().await
@@ -519,50 +484,5 @@ impl IpfsConnector for Embedded {
             warnings.push(format!("announcing is late, so other IPFS nodes may not find its content: {advice}"));
         }
         Ok(warnings)
-    }
-}
-
-/// Called with each root. An error from it stops the listing.
-type OnRoot<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
-
-impl Node {
-    /// Lists everything that must stay: the pins, what this peer should pin, and the mutable file system.
-    pub(crate) fn roots(&self, root: OnRoot<'_>) -> Result<(), BlockError> {
-        listing::each_pin(&self.pins, &mut |held| match held.status {
-            IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
-            _ => root(Root::Pinned(*held.cid, held.depth)),
-        })?;
-        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, root))?;
-        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Spared(*files, None)))
-    }
-}
-
-impl Wanted {
-    fn roots(&self, pins: &Pins, root: OnRoot<'_>) -> Result<(), BlockError> {
-        let mut after = None;
-        loop {
-            let unreadable = |e| StoreError::Io(format!("cannot read the pinset, so nothing was removed: {e}"));
-            let page = self.pinset.page(after.as_ref(), ROOTS).map_err(unreadable)?;
-            let last = page.len() < ROOTS;
-            after = page.last().map(|pin| pin.cid);
-            for pin in page {
-                // A pin without allocations belongs to every peer.
-                if pin.allocations.is_empty() || pin.allocations.contains(&self.rpc.me()) {
-                    root(match depth_of(pin.max_depth) {
-                        Some(0) => Root::Single(*pin.cid),
-                        depth => Root::Wanted(*pin.cid, depth),
-                    })?;
-                    // The version that a pin replaces stays until this peer has the new one.
-                    if let Some(old) = pin.options.pin_update
-                        && pins.get(&pin.cid)?.is_none_or(|held| held.is_damaged)
-                    {
-                        root(Root::Spared(*old, None))?;
-                    }
-                }
-            }
-            if last {
-                return Ok(());
-            }
-        }
     }
 }

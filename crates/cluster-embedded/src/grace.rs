@@ -83,10 +83,11 @@ impl Node {
         Ok(())
     }
 
-    /// The roots whose grace has not been ended. An unpin turns the first kind into the second.
-    pub(crate) fn in_grace(&self) -> Result<Vec<Cid>, BlockError> {
+    /// The roots whose grace of these kinds has not been ended. An unpin turns `Uploaded` into `Unpinned`, so name them in
+    /// that order.
+    pub(crate) fn in_grace(&self, kinds: &[Grace]) -> Result<Vec<Cid>, BlockError> {
         let mut roots = Vec::new();
-        for prefix in [Grace::Uploaded, Grace::Unpinned].map(Grace::prefix) {
+        for prefix in kinds.iter().copied().map(Grace::prefix) {
             self.own.datastore.scan_prefix(Table::BlockMeta, prefix, &mut |key, _| {
                 roots.extend(Cid::from_bytes(&key[prefix.len()..]).ok());
                 ControlFlow::Continue(())

@@ -35,6 +35,7 @@ mod node;
 mod pins;
 mod providers;
 mod repository;
+mod roots;
 mod sources;
 pub mod store;
 mod swarm;

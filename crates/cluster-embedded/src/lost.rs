@@ -1,12 +1,13 @@
 //! Remembers that the node has lost its pins together with its datastore. Its blocks then look like garbage, so none is
 //! collected until the pinset is back. The note is a file with the time of the loss, which the operator can delete.
 
-use crate::connector::Embedded;
+use crate::node::Node;
 use cluster_component::errors::ConnectorError;
 use cluster_component::file::{self, PRIVATE};
 use cluster_types::Timestamp;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The name of the file in the node's folder. It contains whole seconds since 1970: the pinset rounds its times down to
@@ -45,15 +46,15 @@ fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
     }
 }
 
-impl Embedded {
+impl Node {
     /// Fails while the node waits for the pinset after a loss. Removes the note once the pinset is back.
-    pub(crate) async fn check_pinset_is_back(&self) -> Result<(), ConnectorError> {
-        let Some(wanted) = &self.node.own.wanted else { return Ok(()) };
-        let path = self.folder.join(PINS_LOST);
+    pub(crate) async fn check_pinset_is_back(self: &Arc<Self>) -> Result<(), ConnectorError> {
+        let Some(wanted) = &self.own.wanted else { return Ok(()) };
+        let path = self.own.folder.join(PINS_LOST);
         let on_file = |work: fn(&Path) -> io::Result<Option<Timestamp>>| {
             let path = path.clone();
             let failed = |path: &Path, error| ConnectorError::Unavailable(format!("{}: {error}", path.display()));
-            self.node.blocking(move |_| work(&path).map_err(|error| failed(&path, error)))
+            self.blocking(move |_| work(&path).map_err(|error| failed(&path, error)))
         };
         let Some(lost_at) = on_file(read).await? else { return Ok(()) };
         let is_back = match &wanted.gc_roots {

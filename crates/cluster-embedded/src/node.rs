@@ -39,6 +39,7 @@ pub(crate) struct Node {
 
 /// What all views of a node share, in addition to blocks, pins and names.
 pub(crate) struct Own {
+    pub(crate) folder: std::path::PathBuf,
     pub(crate) keys: Keystore,
     /// Holds the published records and the root of the mutable file system.
     pub(crate) datastore: Arc<dyn Datastore>,

@@ -118,7 +118,7 @@ impl Worker for Collector {
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        self.has_pinset = self.has_pinset || self.connector.check_pinset_is_back().await.is_ok();
+        self.has_pinset = self.has_pinset || self.connector.node.check_pinset_is_back().await.is_ok();
         if !self.has_pinset {
             return Ok(Step::Skipped);
         }

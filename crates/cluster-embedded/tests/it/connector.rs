@@ -600,7 +600,8 @@ async fn automatic_collection_waits_a_day_after_an_unpin() {
 async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allows_it() {
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let made = node_with(config.clone(), None, None);
-    put(&made.node, &file(&bytes(30, 880_000)).1).await;
+    let (root, blocks) = file(&bytes(30, 880_000));
+    put(&made.node, &blocks).await;
     let (folder, clock) = (made.folder.path().to_owned(), Arc::clone(&made.clock));
     drop(made.node);
     let (store, spawn) = (Arc::new(cluster_datastore::MemoryStore::new()), Arc::new(TokioSpawn));
@@ -613,6 +614,8 @@ async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allo
 
     assert_eq!(hours_until_empty(&node, &clock, 100).await, None);
     assert!(node.repo_gc().await.expect_err("refused").to_string().contains("pins-lost"));
+    let removed = node.content().node().expect("a node").remove_blocks(vec![root]).await;
+    assert!(removed.expect_err("refused").to_string().contains("pins-lost"));
     std::fs::remove_file(folder.join("pins-lost")).expect("removed");
     assert!(hours_until_empty(&node, &clock, 10_000).await.is_some());
     tasks.stop().await;
@@ -632,6 +635,8 @@ async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_u
     let made = reopen_with(EmbeddedConfig::default(), made.folder, Arc::new(made.store.crash()));
 
     assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
+    let removed = made.node.content().node().expect("a node").remove_blocks(vec![blocks[0].cid]).await;
+    assert_eq!(removed, Ok(vec![cluster_component::ipfs_node::Removal::Needed]));
     made.node.unpin(&root).await.expect("unpinned");
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), blocks.len());
     assert!(made.node.pin_stored(&recursive(root)).await.is_err(), "an upload whose blocks were collected fails");

@@ -1,0 +1,108 @@
+//! What must stay when blocks are removed, by a garbage collection or one by one.
+
+use crate::connector::Wanted;
+use crate::grace::{Grace, UPLOAD_GRACE};
+use crate::listing;
+use crate::node::Node;
+use crate::pins::{Pins, depth_of};
+use crate::store::{BlockError, Root};
+use cluster_component::errors::ConnectorError;
+use cluster_types::store::StoreError;
+use cluster_types::{Cid, IpfsPinStatus};
+use futures::TryStreamExt;
+use std::sync::Arc;
+
+/// The number of pins that are read from the pinset at a time.
+const ROOTS: usize = 1_000;
+
+/// Called with each root. An error from it stops the listing.
+pub(crate) type OnRoot<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
+
+/// Lists all that must stay.
+pub(crate) type Roots<'a> = &'a dyn Fn(OnRoot<'_>) -> Result<(), BlockError>;
+
+impl Node {
+    /// Runs work that removes blocks, after any other such work. Content in one of these `graces` stays too.
+    pub(crate) async fn removing<T: Send + 'static>(
+        self: &Arc<Self>,
+        graces: &'static [Grace],
+        remove: impl FnOnce(&Self, Roots<'_>) -> Result<T, BlockError> + Send + 'static,
+    ) -> Result<T, ConnectorError> {
+        self.check_pinset_is_back().await?;
+        let turn = Arc::clone(&self.own.removing).lock_owned().await;
+        // An upload can lose its lease while the roots are listed, and be too late for that list.
+        let lease = self.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
+        let spared = self.spared().await?;
+        let work = move |node: &Self| {
+            let _held = (turn, lease);
+            node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
+            remove(node, &|root| {
+                node.roots(root)?;
+                // After the pins, since a root gets its grace before it loses its pin.
+                node.in_grace(graces)?.iter().chain(&spared).try_for_each(|cid| root(Root::Spared(**cid, None)))
+            })
+        };
+        self.blocking(work).await
+    }
+
+    /// The roots that the cluster needs, and that are stored here without a pin.
+    async fn spared(self: &Arc<Self>) -> Result<Vec<Cid>, ConnectorError> {
+        let mut roots = Vec::new();
+        let Some(mut pages) = self.own.wanted.as_ref().and_then(|wanted| Some(wanted.gc_roots.as_ref()?.roots()))
+        else {
+            return Ok(roots);
+        };
+        while let Some(page) = pages.try_next().await? {
+            let unpinned = self.blocking(move |node| {
+                let mut found = Vec::new();
+                for cid in page {
+                    let is_kept = node.pins.get(&cid)?.is_some_and(|held| held.depth.is_none());
+                    found.extend((!is_kept && node.store.size(&cid)?.is_some()).then_some(cid));
+                }
+                Ok::<_, BlockError>(found)
+            });
+            roots.extend(unpinned.await?);
+        }
+        Ok(roots)
+    }
+
+    /// Lists the pins, what this peer should pin, and the mutable file system.
+    fn roots(&self, root: OnRoot<'_>) -> Result<(), BlockError> {
+        listing::each_pin(&self.pins, &mut |held| match held.status {
+            IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
+            _ => root(Root::Pinned(*held.cid, held.depth)),
+        })?;
+        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, root))?;
+        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Spared(*files, None)))
+    }
+}
+
+impl Wanted {
+    fn roots(&self, pins: &Pins, root: OnRoot<'_>) -> Result<(), BlockError> {
+        let mut after = None;
+        loop {
+            let unreadable = |e| StoreError::Io(format!("cannot read the pinset, so nothing was removed: {e}"));
+            let page = self.pinset.page(after.as_ref(), ROOTS).map_err(unreadable)?;
+            let last = page.len() < ROOTS;
+            after = page.last().map(|pin| pin.cid);
+            for pin in page {
+                // A pin without allocations belongs to every peer.
+                if pin.allocations.is_empty() || pin.allocations.contains(&self.rpc.me()) {
+                    root(match depth_of(pin.max_depth) {
+                        Some(0) => Root::Single(*pin.cid),
+                        depth => Root::Wanted(*pin.cid, depth),
+                    })?;
+                    // The version that a pin replaces stays until this peer has the new one.
+                    if let Some(old) = pin.options.pin_update
+                        && pins.get(&pin.cid)?.is_none_or(|held| held.is_damaged)
+                    {
+                        root(Root::Spared(*old, None))?;
+                    }
+                }
+            }
+            if last {
+                return Ok(());
+            }
+        }
+    }
+}
