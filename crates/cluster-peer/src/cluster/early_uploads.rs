@@ -19,7 +19,7 @@ use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, PinType};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -85,6 +85,18 @@ impl MainCluster {
         pages.boxed()
     }
 
+    /// Those of them whose holders have not confirmed their copies. A peer that leaves would take them with it.
+    pub(super) async fn unconfirmed_uploads(&self) -> Result<Vec<Cid>, ClusterError> {
+        let mut pages = self.awaited_uploads();
+        let mut unconfirmed = Vec::new();
+        while let Some(mut page) = pages.try_next().await? {
+            // The drain has its own checks for pins at every peer.
+            blocking(|| page.retain(|cid| self.is_allocated_here(cid) != Ok(true)));
+            unconfirmed.extend(self.without_confirmation(&page).await?);
+        }
+        Ok(unconfirmed)
+    }
+
     fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
     }
@@ -135,20 +147,20 @@ impl MainCluster {
         }
         if !absent.is_empty() {
             // A pin that has just arrived can be an earlier one.
-            let agreed = self.confirmed_elsewhere(self.planner.unanimous(&absent).await?).await?;
+            let mut agreed = self.planner.unanimous(&absent).await?;
+            let needed = self.without_confirmation(&agreed).await?;
+            agreed.retain(|cid| !needed.contains(cid));
             blocking(|| settled.extend(agreed.into_iter().filter(|cid| self.is_allocated_here(cid) == Ok(false))));
         }
         Ok(settled)
     }
 
-    /// Those of these uploads that have no holders, or whose holders have checked their copies. Somebody can have uploaded
-    /// the content again because these are damaged.
-    async fn confirmed_elsewhere(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
+    /// Those of these uploads that have holders, which have not checked their copies. Somebody can have uploaded the content
+    /// again because these are damaged.
+    async fn without_confirmation(&self, cids: &[Cid]) -> Result<BTreeSet<Cid>, ClusterError> {
         let pins = blocking(|| cids.iter().map(|cid| self.state.get(cid)).collect::<Result<Vec<_>, _>>())?;
         let pins = Vec::from_iter(pins.into_iter().flatten().filter(|pin| pin.kind != PinType::Meta));
-        let needed = Tally::unconfirmed(&pins, |question, asked| self.census.take(question, asked)).await;
-        cids.retain(|cid| !needed.contains(cid));
-        Ok(cids)
+        Ok(Tally::unconfirmed(&pins, |question, asked| self.census.take(question, asked)).await)
     }
 
     pub(super) fn start_settling_uploads(self: &Arc<Self>, tasks: &TaskScope) {

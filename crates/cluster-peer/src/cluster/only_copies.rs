@@ -37,10 +37,12 @@ impl MainCluster {
     }
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
-    /// the versions that they replace. This reads the whole pinset.
+    /// the versions that they replace. Also the uploads that their holders have not confirmed. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
         const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
+        const UPLOADED: &str =
+            "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
         let replacements = self.replacements()?;
         let mut waiting = Vec::new();
         let mut pages = Arc::clone(&self.state).list();
@@ -51,6 +53,9 @@ impl MainCluster {
                 count_waiting(&mut waiting, REASON, cid);
             }
             tokio::task::yield_now().await;
+        }
+        if waiting.is_empty() {
+            self.unconfirmed_uploads().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UPLOADED, cid));
         }
         Ok(waiting)
     }

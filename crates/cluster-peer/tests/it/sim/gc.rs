@@ -263,8 +263,8 @@ fn sim_an_upload_that_lacks_blocks_is_kept_as_well() {
     assert!(!is_kept(), "no member has a pin");
 }
 
-#[test]
-fn sim_an_upload_stays_until_it_has_healed_a_copy_whose_damage_nobody_had_noticed() {
+/// The second of two peers holds file 0, with damage that nobody has noticed. It was uploaded again to the first.
+fn uploaded_over_damage() -> Cluster {
     let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
     let (blocks, pin) = (file(0), Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) });
     let node = |at: usize| cluster.peers[at].node.as_ref().expect("a node");
@@ -281,12 +281,37 @@ fn sim_an_upload_stays_until_it_has_healed_a_copy_whose_damage_nobody_had_notice
     let rpc = cluster.peers[0].rpc().expect("it runs");
     let protect = async move { rpc.call::<IPFSConnector::PinStoredLocal>(Target::Local, pin).await };
     cluster.ask(0, |_| protect).expect("kept");
+    cluster
+}
+
+fn has_first_file(cluster: &Cluster, at: usize) -> Option<bool> {
+    cluster.peers[at].node.as_ref()?.has(&file(0))
+}
+
+#[test]
+fn sim_an_upload_stays_until_it_has_healed_a_copy_whose_damage_nobody_had_noticed() {
+    let cluster = uploaded_over_damage();
+
     for _ in 0..3 {
         collect(&cluster);
         cluster.run(120);
     }
 
-    assert_eq!([0, 1].map(|at| node(at).has(&blocks)), [Some(false), Some(true)]);
+    assert_eq!([0, 1].map(|at| has_first_file(&cluster, at)), [Some(false), Some(true)]);
+}
+
+#[test]
+fn sim_a_drain_waits_until_an_upload_has_healed_such_a_copy() {
+    let cluster = uploaded_over_damage();
+    let state = |order| cluster.ask(0, move |c| async move { c.drain(order).await }).expect("asked").state;
+
+    state(Some(DrainOrder::Drain));
+    let is_drained = (0..600).any(|_| {
+        cluster.run(1);
+        state(None) == DrainState::Drained
+    });
+
+    assert_eq!((is_drained, has_first_file(&cluster, 1)), (true, Some(true)));
 }
 
 #[test]
