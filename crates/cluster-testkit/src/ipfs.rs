@@ -47,6 +47,8 @@ pub struct World {
     pub unpinnable: BTreeMap<Cid, String>,
     /// Unpinning these CIDs fails with this error.
     pub stuck: BTreeMap<Cid, ConnectorError>,
+    /// Checking these CIDs fails with this error.
+    pub uncheckable: BTreeMap<Cid, ConnectorError>,
     /// Every call fails, as if the daemon did not run.
     pub down: bool,
     /// The next call that begins with this, such as `pin `, panics with [`INJECTED_PANIC`].
@@ -113,6 +115,7 @@ impl Default for FakeConnector {
             repo: RepoStat { repo_size: 1_000, storage_max: 10_000 },
             unpinnable: BTreeMap::new(),
             stuck: BTreeMap::new(),
+            uncheckable: BTreeMap::new(),
             down: false,
             panics_at: None,
             room_for_blocks: None,
@@ -450,7 +453,7 @@ impl IpfsConnector for FakeConnector {
     }
 
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
-        drop(self.called(format!("verify {}", pin.cid))?);
+        self.called(format!("verify {}", pin.cid))?.uncheckable.get(&pin.cid).cloned().map_or(Ok(()), Err)?;
         let mut held = self.held_checks.subscribe();
         // The sender lives as long as `self`, which is borrowed.
         drop(held.wait_for(|held| !held.contains(&pin.cid)).await);

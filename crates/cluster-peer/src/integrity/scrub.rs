@@ -216,6 +216,8 @@ impl Integrity {
         while let Some(pin) = self.pin_with_copy(&listed.cid).await? {
             let error = match self.check(&pin, reading).await {
                 Ok(verified) => return Ok(verified.map(|verified| verified.bytes)),
+                // Its bytes can be good, and no repair would change the answer.
+                Err(error) if error.is_blocked() => break,
                 Err(error) => error,
             };
             attempts += u32::from(self.connector.id().await.is_ok());

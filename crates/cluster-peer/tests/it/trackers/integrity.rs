@@ -257,6 +257,21 @@ async fn a_scrub_is_overdue_while_the_daemon_is_down_and_finds_no_damage_then() 
 }
 
 #[tokio::test]
+async fn the_scrub_reports_a_copy_that_cannot_be_read_but_not_one_that_is_denied() {
+    use cluster_component::errors::ConnectorError::{Blocked, Refused};
+    for (error, is_reported) in [(Blocked("denied".into()), false), (Refused("unreadable".into()), true)] {
+        let (world, _) = holding(1).await;
+        world.daemon.world().uncheckable.insert(cid(0), error);
+        let (tracker, _tasks) = world.start(SCRUBBING[0]).await;
+
+        pass(&world, 90).await;
+
+        assert!(tracker.scrub().last_pass_at.is_some());
+        assert_eq!(tracker.status(&cid(0)).await.status.error.is_empty(), !is_reported);
+    }
+}
+
+#[tokio::test]
 async fn verify_reports_each_copy_and_the_end_of_its_repair() {
     for (is_repairable, end) in [(true, CheckResult::Repaired), (false, CheckResult::Damaged)] {
         let (world, is_elsewhere) = holding(2).await;
