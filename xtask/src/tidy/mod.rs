@@ -6,6 +6,7 @@ mod errors;
 mod files;
 mod layers;
 mod links;
+mod proofs;
 mod unused;
 
 use anyhow::{Context, Result, bail};
@@ -21,6 +22,7 @@ pub(crate) fn run() -> Result<()> {
     wrong.extend(unused::check(&metadata, &texts)?);
     wrong.extend(errors::check(&texts));
     wrong.extend(links::check(&paths, &texts));
+    wrong.extend(proofs::check(&texts));
     wrong.extend(texts.iter().flat_map(|(path, text)| files::check(path, text)));
     if wrong.is_empty() {
         println!("tidy");
