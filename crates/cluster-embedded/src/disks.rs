@@ -7,7 +7,9 @@
 use crate::config::{DiskConfig, EmbeddedConfig};
 use crate::marker::{self, MARKER, SEGMENTS};
 use crate::node::Node;
-use crate::store::{BlockError, Blockstore, Calls, DiskFile, DiskState, Folder, Limits, Marker, Size, has_segments};
+use crate::store::{
+    BlockError, Blockstore, Calls, DiskFile, DiskState, Folder, Limits, Marker, Size, Unusable, has_segments,
+};
 use cluster_component::backoff::Backoff;
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::ports::sleep;
@@ -75,7 +77,7 @@ pub(crate) fn open_blocks(
     let mut changes = Batch::new();
     for disk in &config.disks {
         let calls = calls[&*disk.path].clone();
-        let id = id.as_deref().map_err(|error| format!("cannot read the marker of the node: {error}"));
+        let id = id.as_deref().map_err(|error| Unusable(format!("cannot read the marker of the node: {error}")));
         let marker = Some(id.and_then(|id| claim(disk, &calls, id, &known, accept, &mut changes)));
         folders.push(Folder {
             segments: Path::new(&disk.path).join(SEGMENTS),
@@ -157,7 +159,7 @@ fn check_list(
     })
 }
 
-/// Checks the marker of a disk, or gives it one. The error says why the disk cannot be used, and what to do.
+/// Checks the marker of a disk, or gives it one.
 fn claim(
     disk: &DiskConfig,
     calls: &Calls,
@@ -165,13 +167,13 @@ fn claim(
     known: &Known,
     accept: Accept,
     changes: &mut Batch,
-) -> Result<Marker, String> {
+) -> Result<Marker, Unusable> {
     let folder = PathBuf::from(&disk.path);
     let path = folder.join(MARKER);
     let is_known = known.contains_key(&disk.path);
     let own_id = id.to_vec();
     let locked = calls.slow(move || Ok(lock_marker(&folder, &own_id, is_known, accept)));
-    let lock = DiskFile::new(locked.map_err(|error| error.to_string())??, calls.clone());
+    let lock = DiskFile::new(locked.map_err(|error| Unusable(error.to_string()))??, calls.clone());
     let is_filled_again =
         known.get(&disk.path) == Some(&true) && Size::parse_or_zero(&disk.capacity) != Some(Size::Bytes(0));
     if !is_known || is_filled_again {
@@ -181,10 +183,10 @@ fn claim(
 }
 
 /// An empty folder where a disk was can be its mount point. Only an empty marker says that the disk was replaced.
-fn lock_marker(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<File, String> {
+fn lock_marker(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<File, Unusable> {
     let path = disk.join(MARKER);
     let segments = disk.join(SEGMENTS);
-    let failed = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+    let failed = |path: &Path, error: io::Error| Unusable(format!("{}: {error}", path.display()));
     let found = match std::fs::read(&path) {
         Ok(found) => Some(found),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -192,7 +194,7 @@ fn lock_marker(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result
     };
     let lock = || {
         let file = File::open(&path).map_err(|error| failed(&path, error))?;
-        file.try_lock().map(|()| file).map_err(|_| "another running peer uses it".to_owned())
+        file.try_lock().map(|()| file).map_err(|_| Unusable("another running peer uses it".into()))
     };
     let has_blocks = has_segments(&segments);
     if found.as_ref().is_none_or(|found| found.trim_ascii() != id.trim_ascii()) {
@@ -201,10 +203,10 @@ fn lock_marker(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result
             Some(found) if found.trim_ascii().is_empty() && !has_blocks => {}
             Some(_) => {
                 let advice = "if that peer is lost, `ipfs-cluster-service embedded rebuild` takes over its blocks";
-                return Err(format!("{} is that of another peer; {advice}", path.display()));
+                return Err(Unusable(format!("{} is that of another peer; {advice}", path.display())));
             }
-            None if is_known || has_blocks => return Err(format!("{} is missing", path.display())),
-            None if !disk.is_dir() => return Err("the folder does not exist".into()),
+            None if is_known || has_blocks => return Err(Unusable(format!("{} is missing", path.display()))),
+            None if !disk.is_dir() => return Err(Unusable("the folder does not exist".into())),
             None => {}
         }
         file::replace(&path, id, PRIVATE).map_err(|error| failed(&path, error))?;

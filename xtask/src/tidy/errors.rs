@@ -9,7 +9,7 @@ const STRING_ERRORS: &[(&str, usize)] = &[
     ("cluster-client", 4),
     ("cluster-component", 2),
     ("cluster-core", 1),
-    ("cluster-embedded", 53),
+    ("cluster-embedded", 51),
     ("cluster-http", 11),
     ("cluster-ipfs", 3),
     ("cluster-net", 14),

@@ -23,8 +23,12 @@ pub(crate) struct Folder {
     pub(crate) calls: Calls,
     /// What shows that the disk is still there, or why it cannot be used. `None` for the node's own folder, without which
     /// it does not start.
-    pub(crate) marker: Option<Result<Marker, String>>,
+    pub(crate) marker: Option<Result<Marker, Unusable>>,
 }
+
+/// Why a disk cannot be used, and what to do. The node goes on without it.
+#[derive(Debug)]
+pub(crate) struct Unusable(pub(crate) String);
 
 /// The file that ties a disk to a node. It is locked, so that a copy of the peer cannot use the disk too.
 #[derive(Debug)]
@@ -92,7 +96,7 @@ impl Disk {
     }
 
     /// Records why a lost disk still cannot be used.
-    pub(super) fn stays_lost(&self, reason: String) {
+    pub(super) fn stays_lost(&self, Unusable(reason): Unusable) {
         *self.fault.lock() = Some(Fault::Lost(reason));
     }
 
@@ -134,7 +138,7 @@ impl Disks {
             let disk = Disk { segments, room, calls, is_emptied, marker: Mutex::default(), fault: Mutex::default() };
             match marker {
                 Some(Ok(marker)) => *disk.marker.lock() = Some(marker),
-                Some(Err(reason)) => disk.lose(reason),
+                Some(Err(Unusable(reason))) => disk.lose(reason),
                 None => {}
             }
             disk

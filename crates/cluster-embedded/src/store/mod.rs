@@ -26,7 +26,7 @@ mod unindexed;
 
 pub(crate) use calls::{Calls, DiskFile};
 pub use collect::{Collected, Root};
-pub(crate) use disks::{Folder, Marker};
+pub(crate) use disks::{Folder, Marker, Unusable};
 pub(crate) use emptying::DiskState;
 pub use error::BlockError;
 pub use lease::Lease;

@@ -2,7 +2,7 @@
 //! and a read of each clears its flag for damage.
 
 use super::calls::Calls;
-use super::disks::{Disk, Marker};
+use super::disks::{Disk, Marker, Unusable};
 use super::error::BlockError;
 use super::log::sync_folder;
 use super::open::{renew, sizes};
@@ -20,13 +20,13 @@ impl Blockstore {
     }
 
     /// Uses a lost disk again if it has its marker, and is not in an older state. Returns whether it does.
-    pub(crate) fn take_back(&self, at: usize, marker: Result<Marker, String>) -> Result<bool, BlockError> {
+    pub(crate) fn take_back(&self, at: usize, marker: Result<Marker, Unusable>) -> Result<bool, BlockError> {
         let disk = &self.disks.all[at];
         // Until the index knows all its blocks, it is not known what they link to.
         let _no_collection = lock(&self.collecting);
         let _nothing_moves = lock(&self.moving);
         let marker = match marker {
-            Ok(_) if generation::is_older(disk, &self.index)? => Err(generation::OLDER.to_owned()),
+            Ok(_) if generation::is_older(disk, &self.index)? => Err(Unusable(generation::OLDER.into())),
             marker => marker,
         };
         let Ok(marker) = marker.map_err(|reason| disk.stays_lost(reason)) else { return Ok(false) };

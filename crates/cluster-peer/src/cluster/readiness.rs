@@ -39,7 +39,10 @@ impl MainCluster {
         let is_empty =
             || self.parts.consensus.leadership() == Leadership::EveryPeer && self.state.is_empty() == Ok(true);
         while is_empty() && join_all(running.iter().map(|peer| self.has_pins(*peer))).await.contains(&true) {
-            tracing::info!("waiting for the pinset: Go peers announce it once a minute");
+            tracing::info!(
+                "waiting for the pinset of the other members (Go peers announce it once a minute; if it does not come, \
+                 compare consensus.crdt.cluster_name)"
+            );
             for _ in (0..LOOKS).take_while(|_| is_empty()) {
                 sleep(&*self.parts.clock, LOOK_EVERY).await;
             }

@@ -1,7 +1,9 @@
 //! What manages a peer: a service manager, the probes of a container platform, and people who back up its pinset.
 
+use crate::crdt_cluster::talkative;
 use crate::metrics::get;
 use crate::peer::{DEADLINE, Peer, free_port, init, service};
+use crate::place::Place;
 use crate::state::state;
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::PinOptions;
@@ -45,6 +47,30 @@ fn proc_the_manager_and_probes_learn_when_a_peer_is_ready() {
     assert!(status_of(&peer, "/id").starts_with("HTTP/1.1 401"), "all else needs credentials");
     assert!(peer.stop().success());
     assert_eq!(hear(), "STOPPING=1");
+}
+
+#[test]
+fn proc_a_new_peer_is_ready_only_with_the_pinset_and_the_metrics_of_its_members() {
+    let [first, new] = [0; 2].map(|_| Place::new(&[], "127.0.0.1"));
+    first.configure(&[], talkative);
+    let member = first.start();
+    assert!(member.ctl(&["pin", "add", "--no-status", &crate::pins::cid(0).to_string()]).stderr.is_empty());
+    let start_as = |name: &str, text: &str| {
+        new.configure(&[], |file| {
+            talkative(file);
+            file["consensus"]["crdt"]["cluster_name"] = name.into();
+        });
+        Peer::start_until(new.path(), &["--bootstrap", &first.address], text)
+    };
+
+    // With another name, it hears no announcements.
+    let mut peer = start_as("other", "waiting for the pinset");
+    assert!(status_of(&peer, "/health/ready").starts_with("HTTP/1.1 503"));
+    assert!(peer.stop().success());
+
+    let peer = start_as("ipfs-cluster", crate::peer::READY);
+    assert_eq!(peer.ctl(&["pin", "ls"]).stdout.lines().count(), 1);
+    assert_eq!(peer.ctl(&["health", "metrics", "freespace"]).stdout.lines().count(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

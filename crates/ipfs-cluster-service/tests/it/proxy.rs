@@ -1,6 +1,7 @@
 //! The IPFS proxy with the embedded node: the peer answers Kubo's commands itself. The answers are those of Kubo 0.44
 //! for the same content.
 
+use crate::crdt_cluster::until;
 use crate::peer::Peer;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
@@ -27,11 +28,12 @@ fn tree(folder: &Path) {
 /// Starts a peer with an embedded node. Returns it with the port of its proxy.
 fn start(folder: &Path) -> (Peer, u16) {
     crate::embedded::init_where(folder, &[]);
-    let text = std::fs::read_to_string(folder.join("service.json")).expect("a configuration");
-    let config: Value = serde_json::from_str(&text).expect("JSON");
-    let listen = config["api"]["ipfsproxy"]["listen_multiaddress"].as_str().expect("an address");
-    let port = listen.rsplit('/').next().and_then(|port| port.parse().ok()).expect("a port");
-    (Peer::start(folder), port)
+    (Peer::start(folder), proxy_port(folder))
+}
+
+fn proxy_port(folder: &Path) -> u16 {
+    let config = crate::place::read(folder.join("service.json"));
+    crate::place::port_of(config["api"]["ipfsproxy"]["listen_multiaddress"].as_str().expect("an address"))
 }
 
 struct Answer {
@@ -166,6 +168,30 @@ fn proc_a_block_that_is_put_and_pinned_stays_when_garbage_is_collected() {
 
     assert_eq!(rows(&ok(port, "repo/gc")), [json!({ "Key": { "/": loose } })]);
     assert_eq!(ok(port, &format!("block/get?arg={kept}")), "kept");
+}
+
+#[test]
+fn proc_a_block_that_is_put_at_a_kubo_is_pinned_only_with_its_links_and_only_for_the_cluster() {
+    let Some(kubo) = cluster_testkit::RealKubo::start("none") else { return };
+    let place = crate::place::Place::new(&[], "127.0.0.1");
+    place.configure(&[], |file| {
+        file["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = json!(kubo.api());
+        file["api"]["ipfsproxy"]["node_multiaddress"] = json!(kubo.api());
+    });
+    let peer = place.start();
+    let port = proxy_port(place.path());
+    let kubo_pins = || kubo.ask(&["pin", "ls", "--quiet"]);
+    let child = "bafkreidz6b3kxxizu5jnw4thx77s7ebccyoredpksgp5vsrp7x6cjsumsy";
+
+    let root = put(port, "pin=true&cid-codec=dag-json", &json!({ "/": child }).to_string());
+    assert!(!peer.ctl(&["status", &root]).stdout.contains("PINNED") && !kubo_pins().contains(&root));
+
+    assert_eq!(put(port, "pin=true", "kept"), child);
+    until(&peer, &["status", &root], |status| status.contains(": PINNED"));
+    for cid in [&root, child] {
+        ok(port, &format!("pin/rm?arg={cid}"));
+    }
+    until(&peer, &["status", "--local"], |_| kubo_pins().is_empty());
 }
 
 #[test]
