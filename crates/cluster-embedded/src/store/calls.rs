@@ -6,7 +6,7 @@
 use parking_lot::Mutex;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -210,6 +210,12 @@ impl DiskFile {
             bytes.truncate(read);
             Ok(bytes)
         })
+    }
+
+    /// Whether this path still leads to it.
+    pub(super) fn is_at(&self, path: &Path) -> io::Result<bool> {
+        let identity = |found: Metadata| (found.dev(), found.ino());
+        Ok(identity(self.calls.metadata(path)?) == identity(self.quick(File::metadata)?))
     }
 
     pub(super) fn reader(self) -> Reader {

@@ -2,6 +2,7 @@
 //! garbage are written again without it, so that the file system gets the space back.
 
 use super::calls::Calls;
+use super::disks::Disk;
 use super::error::BlockError;
 use super::lease::short;
 use super::log::{Entry, sync_folder};
@@ -129,6 +130,7 @@ impl Blockstore {
     /// The blocks of a lost disk can link to any other block, also if the index does not know them. A disk can be lost at any
     /// time, but none returns during a collection.
     fn check_no_disk_is_lost(&self) -> Result<(), BlockError> {
+        self.disks.all.iter().for_each(Disk::check_marker);
         let Some(disk) = self.disks.all.iter().find(|disk| disk.is_lost()) else { return Ok(()) };
         Err(BlockError::Busy(format!(
             "nothing was removed, because the disk {} cannot be used, and its blocks can refer to others: mount it, or \

@@ -201,7 +201,8 @@ impl Blockstore {
         Ok(())
     }
 
-    /// Returns the segments that are shorter than they were, with their lengths. `None`: the file is missing.
+    /// Returns the segments that are shorter than they were, with their lengths. `None`: the file is missing. One that
+    /// is back is listed again.
     fn short_segments(&self) -> Result<BTreeMap<u32, Option<u64>>, BlockError> {
         let mut short = BTreeMap::new();
         for (number, synced) in self.index.lengths()? {
@@ -211,6 +212,10 @@ impl Blockstore {
                 Err(error) if is_loss(&error) => None,
                 Err(error) => return Err(BlockError::io(&path, &error)),
             };
+            if let (0, Some(length @ 1..)) = (synced, length) {
+                lock(&self.log).add_segment(number, self.disks.place(number), length);
+                self.index.set_lengths([(number, length)])?;
+            }
             if length.unwrap_or(0) < synced {
                 let what = if length.is_some() { "truncated" } else { "missing" };
                 if !self.disks.all.iter().any(Disk::is_lost) {

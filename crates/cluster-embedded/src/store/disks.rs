@@ -2,6 +2,7 @@
 
 use super::calls::{Calls, DiskFile};
 use super::error::BlockError;
+use super::generation::Generation;
 use super::room::{Limits, Room, Size};
 use super::segment;
 use parking_lot::{Mutex, RwLock};
@@ -10,6 +11,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The file by which a disk is tested after a failed write.
@@ -53,7 +55,9 @@ pub(super) struct Disk {
     pub(super) calls: Calls,
     /// Whether its capacity is 0, so that its segments move to the others.
     pub(super) is_emptied: bool,
-    marker: Mutex<Option<Marker>>,
+    marker: Mutex<Option<Arc<Marker>>>,
+    /// The last one that it was seen to have.
+    pub(super) generation: Mutex<Option<Generation>>,
     fault: Mutex<Option<Fault>>,
 }
 
@@ -100,20 +104,28 @@ impl Disk {
         *self.fault.lock() = Some(Fault::Lost(reason));
     }
 
-    pub(super) fn use_again(&self, marker: Marker) {
+    pub(super) fn use_with(&self, marker: Marker) {
         *self.fault.lock() = None;
-        *self.marker.lock() = Some(marker);
+        *self.marker.lock() = Some(Arc::new(marker));
     }
 
-    /// Notices it if the disk is gone or hangs, or another one is in its place.
+    /// Notices it if the disk is gone or hangs, or another disk or an older state is in its place.
     pub(super) fn check_marker(&self) {
-        let Some((path, id)) = self.marker.lock().as_ref().map(|it| (it.path.clone(), it.id.clone())) else { return };
-        match self.calls.read(&path) {
-            Ok(found) if found.trim_ascii() == id.trim_ascii() => {}
-            Ok(_) => self.lose(format!("{} has changed", path.display())),
-            Err(error) if is_loss(&error) => self.lose(format!("{}: {error}", path.display())),
+        let Some(marker) = self.marker.lock().clone() else { return };
+        match self.is_the_same(&marker) {
+            Ok(true) => {}
+            Ok(false) => self.lose("another disk, or another state of it, is in its place".into()),
+            Err(error) if is_loss(&error) => self.lose(format!("{}: {error}", marker.path.display())),
             Err(_) => {}
         }
+    }
+
+    /// All disks of a node, and their snapshots, have equal markers. Only one of these files is the open one.
+    fn is_the_same(&self, marker: &Marker) -> io::Result<bool> {
+        let known = self.generation.lock().clone();
+        Ok(self.calls.read(&marker.path)?.trim_ascii() == marker.id.trim_ascii()
+            && marker.lock.is_at(&marker.path)?
+            && known.map_or(Ok(true), |known| known.has_lasted(self))?)
     }
 
     /// Ends a fault of writes if a file can be written again.
@@ -135,9 +147,17 @@ impl Disks {
         let disk = |Folder { segments, limits, calls, marker }| {
             let room = Room::new(&segments, limits, calls.clone());
             let is_emptied = limits.most == Size::Bytes(0);
-            let disk = Disk { segments, room, calls, is_emptied, marker: Mutex::default(), fault: Mutex::default() };
+            let disk = Disk {
+                segments,
+                room,
+                calls,
+                generation: Mutex::default(),
+                is_emptied,
+                marker: Mutex::default(),
+                fault: Mutex::default(),
+            };
             match marker {
-                Some(Ok(marker)) => *disk.marker.lock() = Some(marker),
+                Some(Ok(marker)) => disk.use_with(marker),
                 Some(Err(Unusable(reason))) => disk.lose(reason),
                 None => {}
             }

@@ -16,7 +16,8 @@ pub(super) const OLDER: &str = "it is in an older state than the peer has left i
                      `ipfs-cluster-service embedded rebuild` accepts this one";
 
 /// The content of the file: `ID NUMBER`.
-struct Generation {
+#[derive(Clone)]
+pub(super) struct Generation {
     id: String,
     number: u64,
 }
@@ -27,13 +28,16 @@ impl Generation {
     }
 
     /// `None` if the disk has no valid one. One that cannot be read can be any.
-    fn read(disk: &Disk) -> Result<Option<Self>, BlockError> {
-        let path = Self::path(disk);
-        match disk.calls.read(&path) {
-            Ok(bytes) => Ok(Self::parse(&bytes)),
+    fn read(disk: &Disk) -> io::Result<Option<Self>> {
+        match disk.calls.read(&Self::path(disk)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(BlockError::io(&path, &error)),
+            bytes => Ok(Self::parse(&bytes?)),
         }
+    }
+
+    /// Whether a disk still has this generation, or a later one.
+    pub(super) fn has_lasted(&self, disk: &Disk) -> io::Result<bool> {
+        Ok(Self::read(disk)?.is_some_and(|found| found.id == self.id && found.number >= self.number))
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {
@@ -50,19 +54,26 @@ impl Generation {
     }
 }
 
+/// Whether a disk is in an older state. If not, its generation is remembered.
 pub(super) fn is_older(disk: &Disk, index: &Index) -> Result<bool, BlockError> {
-    Generation::read(disk)?.map_or(Ok(false), |found| found.is_behind(index))
+    let found = Generation::read(disk).map_err(|error| BlockError::io(&Generation::path(disk), &error))?;
+    let is_older = found.as_ref().map_or(Ok(false), |found| found.is_behind(index))?;
+    *disk.generation.lock() = found.filter(|_| !is_older);
+    Ok(is_older)
 }
 
 /// Gives up the disks that are in an older state. Call this before their segments are read.
 pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
     let mut ids = BTreeSet::new();
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
-        let Ok(Some(found)) = Generation::read(disk).map_err(|error| disk.lose(error.to_string())) else { continue };
-        if found.is_behind(index)? {
-            disk.lose(OLDER.into());
-        } else if !ids.insert(found.id) {
-            // It is a copy of another listed disk, and goes its own way from now on.
+        match is_older(disk, index) {
+            Ok(false) => {}
+            Ok(true) => disk.lose(OLDER.into()),
+            Err(BlockError::Index(error)) => return Err(error.into()),
+            Err(error) => disk.lose(error.to_string()),
+        }
+        // A copy of another listed disk goes its own way from now on.
+        if disk.generation.lock().take_if(|found| !ids.insert(found.id.clone())).is_some() {
             let _read_only = disk.calls.remove(&Generation::path(disk));
         }
     }
@@ -88,18 +99,16 @@ impl Blockstore {
     fn advance_generation(&self, disk: &Disk) -> Result<(), BlockError> {
         let path = Generation::path(disk);
         let failed = |error| BlockError::io(&path, &error);
-        let last = Generation::read(disk)?.map_or_else(Generation::first, Ok).map_err(failed)?;
-        if last.is_behind(&self.index)? {
-            disk.lose(OLDER.into());
-        }
         disk.check_marker();
         if disk.is_lost() {
             return Ok(());
         }
-        let number = last.number.saturating_add(1);
-        let text = format!("{} {number}\n", last.id);
+        let last = disk.generation.lock().clone().map_or_else(Generation::first, Ok).map_err(failed)?;
+        let next = Generation { number: last.number.saturating_add(1), ..last };
+        let text = format!("{} {}\n", next.id, next.number);
         let file = path.clone();
         disk.calls.slow(move || file::replace(&file, text.as_bytes(), PRIVATE)).map_err(failed)?;
-        Ok(self.index.set_generation(&last.id, number)?)
+        *disk.generation.lock() = Some(next.clone());
+        Ok(self.index.set_generation(&next.id, next.number)?)
     }
 }

@@ -1,6 +1,6 @@
 //! Appends blocks to the last segment, and keeps track of what was appended since the last sync.
 
-use super::calls::{Calls, DiskFile};
+use super::calls::DiskFile;
 use super::disks::{Disk, Disks};
 use super::error::BlockError;
 use super::lease::Position;
@@ -8,7 +8,7 @@ use super::records::Records;
 use super::segment::{Key, Location, MAGIC, path, record_len};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// A block that is to be written to a segment.
@@ -53,9 +53,8 @@ impl Active {
     /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the
     /// loss.
     fn is_intact(&self, disks: &Disks) -> bool {
-        let named = disks.with_file(self.number, Calls::metadata);
-        let both = named.and_then(|named| Ok((named, self.file.quick(File::metadata)?)));
-        both.is_ok_and(|(named, open)| named.ino() == open.ino() && open.len() >= self.len)
+        disks.with_file(self.number, |_, path| self.file.is_at(path)).unwrap_or(false)
+            && self.file.quick(File::metadata).is_ok_and(|open| open.len() >= self.len)
     }
 }
 
@@ -148,10 +147,16 @@ impl Log {
         self.set_size(segment, size);
     }
 
-    /// Records a segment of a disk that has returned. Nothing more is written to it.
+    /// Records a segment that has returned. Nothing more is written to it.
     pub(super) fn add_segment(&mut self, segment: u32, disk: usize, size: u64) {
         self.set_place(segment, disk);
         self.shorten(segment, Some(size));
+    }
+
+    /// Removes the segments of lost disks from the list. They can return on any disk.
+    pub(super) fn forget_lost(&mut self) {
+        let lost = Vec::from_iter(self.sizes.keys().copied().filter(|number| self.disks.of(*number).is_lost()));
+        lost.into_iter().for_each(|number| self.shorten(number, None));
     }
 
     /// Returns a number for a segment that is not written here. The next block starts a later one.
@@ -266,7 +271,7 @@ impl Log {
 
     /// Removes a deleted segment from the list.
     pub(super) fn forget(&mut self, segment: u32) {
-        self.shorten(segment, None);
+        self.set_size(segment, None);
         self.disks.set_place(segment, 0);
     }
 }

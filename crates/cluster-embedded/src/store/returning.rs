@@ -33,7 +33,7 @@ impl Blockstore {
         let unknown = {
             let _not_checked = lock(&self.suspects);
             let unknown = self.find_returned_segments(at)?;
-            disk.use_again(marker);
+            disk.use_with(marker);
             unknown
         };
         for number in unknown {
@@ -53,10 +53,10 @@ impl Blockstore {
         // After this, no block waits for a row in a segment that gets another number.
         let _reported_to_its_writers = self.sync();
         let lengths = self.index.lengths()?;
+        lock(&self.log).forget_lost();
         let mut unknown = Vec::new();
         for (number, size) in found {
-            let is_here = self.disks.place(number) == at;
-            let is_free = is_here || !lock(&self.log).sizes().contains_key(&number);
+            let is_free = !lock(&self.log).sizes().contains_key(&number);
             self.files.close(number);
             if let Some(synced) = lengths.get(&number).filter(|_| is_free) {
                 lock(&self.log).add_segment(number, at, size);
@@ -65,11 +65,7 @@ impl Blockstore {
             }
             let new = lock(&self.log).take_number_above(last);
             disk.calls.rename(&path(&disk.segments, number), &path(&disk.segments, new)).map_err(failed)?;
-            let mut log = lock(&self.log);
-            if is_here {
-                log.forget(number);
-            }
-            log.add_segment(new, at, size);
+            lock(&self.log).add_segment(new, at, size);
             unknown.push(new);
         }
         if !unknown.is_empty() {

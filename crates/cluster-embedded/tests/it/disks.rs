@@ -407,3 +407,61 @@ async fn a_disk_that_hangs_is_given_up_until_it_answers_and_the_others_go_on() {
     until_all_are_back(&made).await;
     assert_eq!(missing(&made, 8).await, [0; 0]);
 }
+
+#[tokio::test]
+async fn an_older_state_that_takes_the_place_of_a_disk_in_use_gets_no_blocks() {
+    for is_in_place in [false, true] {
+        let shelf = Shelf::new();
+        let config = shelf.config("0", &["20MB"]);
+        let made = restarted(filled(config.clone(), 2).await, config.clone()).await;
+        let older = shelf.disk(0).with_extension("older");
+        assert!(Command::new("cp").arg("-a").args([&shelf.disk(0), &older]).status().expect("cp runs").success());
+        fill(&made, 2..4).await;
+        let made = restarted(made, config).await;
+
+        if is_in_place {
+            fs::copy(older.join("generation"), shelf.disk(0).join("generation")).expect("copied");
+        } else {
+            shelf.unmount(0);
+            shelf.mount(0, &older);
+        }
+
+        assert!(made.node.block_put(stream_of(&[block(4)])).await.is_err());
+        assert!(warnings(&made).await.contains("cannot be used"));
+    }
+}
+
+#[tokio::test]
+async fn disks_that_change_places_while_in_use_stop_collections_until_their_segments_are_found() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let made = filled(config.clone(), 8).await;
+    let files = [0, 1].map(|disk| segments(&shelf.disk(disk)).len());
+    let away = [0, 1].map(|disk| shelf.unmount(disk));
+    shelf.mount(0, &away[1]);
+    shelf.mount(1, &away[0]);
+
+    let refused = made.node.repo_gc().await.expect_err("the disks have changed");
+    assert!(refused.to_string().contains("cannot be used"), "{refused}");
+    until_all_are_back(&made).await;
+
+    assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
+    assert_eq!([1, 0].map(|disk| segments(&shelf.disk(disk)).len()), files);
+    assert_eq!(missing(&made, 8).await, [0; 0]);
+    assert_eq!(missing(&restarted(made, config).await, 8).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_disk_is_not_empty_once_a_missing_segment_is_back() {
+    let shelf = Shelf::new();
+    let made = restarted(filled(shelf.config("0", &["20MB"]), 1).await, shelf.config("20MB", &["0"])).await;
+    let segment = segments(&shelf.disk(0)).remove(0);
+    let aside = shelf.0.path().join("aside");
+
+    for (from, to) in [(&segment, &aside), (&aside, &segment)] {
+        fs::rename(from, to).expect("moved");
+        made.node.repo_gc().await.expect("collected");
+    }
+
+    assert!(warnings(&made).await.contains("is being emptied: 1 MB"));
+}
