@@ -21,6 +21,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOOKS: usize = 100;
 
+/// How long this peer waits for the pins of a peer that does not say whether it has any. The reference announces them at least
+/// every two minutes.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(130);
+
 impl MainCluster {
     /// Names members that this peer asks before it is ready, in addition to those that it remembers. Call this before the
     /// start.
@@ -38,7 +42,10 @@ impl MainCluster {
         // With a leader, the consensus is ready only when it has the pinset.
         let is_empty =
             || self.parts.consensus.leadership() == Leadership::EveryPeer && self.state.is_empty() == Ok(true);
-        while is_empty() && join_all(running.iter().map(|peer| self.has_pins(*peer))).await.contains(&true) {
+        let announced_by = self.parts.clock.now().mono + ANNOUNCED_WITHIN;
+        let is_awaited = |has_pins: Option<bool>| has_pins.unwrap_or(self.parts.clock.now().mono < announced_by);
+        while is_empty() && join_all(running.iter().map(|peer| self.has_pins(*peer))).await.into_iter().any(is_awaited)
+        {
             tracing::info!(
                 "waiting for the pinset of the other members (Go peers announce it once a minute; if it does not come, \
                  compare consensus.crdt.cluster_name)"
@@ -65,19 +72,19 @@ impl MainCluster {
         join_all(trusted.take(ASKED_MAX).map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// Whether a peer says that its pinset differs from the empty one of this peer.
-    async fn has_pins(&self, peer: PeerId) -> bool {
+    /// Whether the pinset of a peer differs from the empty one of this peer. `None` if it does not say.
+    async fn has_pins(&self, peer: PeerId) -> Option<bool> {
         let rpc = &self.parts.rpc;
         let clock = &*self.parts.clock;
-        match in_time(clock, ANSWER_MAX, rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ())).await {
-            Some(Ok(report)) => self.state.digest().is_ok_and(|own| own != report.digest),
-            // The reference shows its pins only by their statuses, which take long if there are many.
-            Some(Err(error)) if error.is_unknown_call() => {
+        match in_time(clock, ANSWER_MAX, rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ())).await? {
+            Ok(report) => Some(self.state.digest().ok()? != report.digest),
+            // The reference shows its pins only by their statuses, and only to peers that it trusts.
+            Err(error) if error.is_unknown_call() => {
                 let mut pages = rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), TrackerStatus::UNDEFINED);
-                let first = in_time(clock, ANSWER_MAX, pages.next()).await;
-                first.is_none_or(|page| page.is_some_and(|page| page.is_ok_and(|page| !page.is_empty())))
+                let first = in_time(clock, ANSWER_MAX, pages.next()).await?.transpose().ok()?;
+                Some(first.is_some_and(|page| !page.is_empty()))
             }
-            Some(Err(_)) | None => false,
+            Err(_) => None,
         }
     }
 }
