@@ -181,6 +181,7 @@ fn proc_a_block_that_is_put_at_a_kubo_is_pinned_only_with_its_links_and_only_for
     let peer = place.start();
     let port = proxy_port(place.path());
     let kubo_pins = || kubo.ask(&["pin", "ls", "--quiet"]);
+    let own_pins = kubo_pins();
     let child = "bafkreidz6b3kxxizu5jnw4thx77s7ebccyoredpksgp5vsrp7x6cjsumsy";
 
     let root = put(port, "pin=true&cid-codec=dag-json", &json!({ "/": child }).to_string());
@@ -191,7 +192,7 @@ fn proc_a_block_that_is_put_at_a_kubo_is_pinned_only_with_its_links_and_only_for
     for cid in [&root, child] {
         ok(port, &format!("pin/rm?arg={cid}"));
     }
-    until(&peer, &["status", "--local"], |_| kubo_pins().is_empty());
+    until(&peer, &["status", "--local"], |_| kubo_pins() == own_pins);
 }
 
 #[test]

@@ -28,8 +28,9 @@ async fn proc_peers_with_the_same_identity_report_it_and_lose_no_acknowledged_ch
     let identities: Vec<_> = places.iter().map(|place| place.path().join("identity.json")).collect();
     let own = std::fs::read(&identities[2]).expect("there");
     std::fs::copy(&identities[1], &identities[2]).expect("copied");
-    let [neighbor, one, two] = [&places[0], &places[1], &places[2]].map(Place::start);
-    let mut two = two;
+    let neighbor = places[0].start();
+    // They take changes before they have heard the others.
+    let [one, mut two] = [1, 2].map(|at| Peer::start_until(places[at].path(), &[], "IPFS is ready"));
 
     // They need some seconds to notice each other.
     for number in 0..50 {
