@@ -250,7 +250,10 @@ impl Copies for MainCluster {
     }
 
     fn note_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
-        self.note_early_upload(cid, is_remote)
+        let _receiving = self.receiving();
+        self.note_early_upload(cid, is_remote)?;
+        self.own_drain.note_content();
+        Ok(())
     }
 
     async fn has_kept_pinset(&self, before: Timestamp) -> Result<bool, ClusterError> {

@@ -46,6 +46,16 @@ impl OwnDrain {
     pub(crate) fn is_on(&self) -> bool {
         self.drain.borrow().is_some() || self.is_leaving.load(Ordering::Relaxed)
     }
+
+    /// Call this when content was stored here. A peer that was drained is so no more, until it has measured again.
+    pub(crate) fn note_content(&self) {
+        let mut progress = self.progress.lock();
+        if progress.state == DrainState::Drained {
+            *progress = DrainProgress::default();
+            drop(progress);
+            self.drain.send_modify(|_| {});
+        }
+    }
 }
 
 /// What a drain needs from the main component.

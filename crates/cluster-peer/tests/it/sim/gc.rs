@@ -264,7 +264,7 @@ fn sim_an_upload_that_lacks_blocks_is_kept_as_well() {
 }
 
 /// The second of two peers holds file 0, with damage that nobody has noticed. It was uploaded again to the first.
-fn uploaded_over_damage() -> Cluster {
+fn uploaded_over_damage(before_upload: impl FnOnce(&Cluster)) -> Cluster {
     let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
     let (blocks, pin) = (file(0), Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) });
     let node = |at: usize| cluster.peers[at].node.as_ref().expect("a node");
@@ -276,6 +276,7 @@ fn uploaded_over_damage() -> Cluster {
     let at = bytes.windows(blocks[1].data.len()).position(|data| data == blocks[1].data).expect("stored");
     bytes[at] ^= 1;
     std::fs::write(segment, bytes).expect("written");
+    before_upload(&cluster);
 
     store(&cluster, 0, blocks.clone());
     let rpc = cluster.peers[0].rpc().expect("it runs");
@@ -290,7 +291,7 @@ fn has_first_file(cluster: &Cluster, at: usize) -> Option<bool> {
 
 #[test]
 fn sim_an_upload_stays_until_it_has_healed_a_copy_whose_damage_nobody_had_noticed() {
-    let cluster = uploaded_over_damage();
+    let cluster = uploaded_over_damage(|_| {});
 
     for _ in 0..3 {
         collect(&cluster);
@@ -302,16 +303,21 @@ fn sim_an_upload_stays_until_it_has_healed_a_copy_whose_damage_nobody_had_notice
 
 #[test]
 fn sim_a_drain_waits_until_an_upload_has_healed_such_a_copy() {
-    let cluster = uploaded_over_damage();
+    for is_drained_before in [false, true] {
+        let cluster = uploaded_over_damage(|cluster| assert!(!is_drained_before || drains(cluster)));
+
+        assert_eq!((drains(&cluster), has_first_file(&cluster, 1)), (true, Some(true)));
+    }
+}
+
+/// Orders the first peer to drain, and returns as soon as it says that it is drained.
+fn drains(cluster: &Cluster) -> bool {
     let state = |order| cluster.ask(0, move |c| async move { c.drain(order).await }).expect("asked").state;
-
-    state(Some(DrainOrder::Drain));
-    let is_drained = (0..600).any(|_| {
-        cluster.run(1);
-        state(None) == DrainState::Drained
-    });
-
-    assert_eq!((is_drained, has_first_file(&cluster, 1)), (true, Some(true)));
+    state(Some(DrainOrder::Drain)) == DrainState::Drained
+        || (0..600).any(|_| {
+            cluster.run(1);
+            state(None) == DrainState::Drained
+        })
 }
 
 #[test]
