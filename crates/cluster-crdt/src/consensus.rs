@@ -507,6 +507,10 @@ impl Consensus for CrdtConsensus {
         self.parts.metrics.lag(self.parts.clock.now().mono)
     }
 
+    fn has_heard(&self) -> bool {
+        self.shared.has_heard.load(std::sync::atomic::Ordering::Acquire)
+    }
+
     fn is_catching_up(&self) -> bool {
         self.parts.metrics.is_catching_up(self.parts.clock.now().mono)
     }

@@ -15,6 +15,8 @@ const RECLAIMS_APART: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
+    /// Whether another peer has announced its changes since the start.
+    pub(crate) has_heard: std::sync::atomic::AtomicBool,
     /// For the operator.
     pub(crate) history: Mutex<HistoryInfo>,
     /// Why the replica has stopped for good.

@@ -191,6 +191,12 @@ pub trait Consensus: Component {
         Duration::ZERO
     }
 
+    /// Whether it has learned since its start which changes another peer has. Until then, it can lack any without being
+    /// [behind](Self::behind). The default is for a consensus that knows that when it is [ready](Self::ready).
+    fn has_heard(&self) -> bool {
+        true
+    }
+
     /// Whether this peer's initial sync with the others is still running. Until it ends, its pins may be out of date.
     fn is_catching_up(&self) -> bool {
         false

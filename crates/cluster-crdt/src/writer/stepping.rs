@@ -28,7 +28,10 @@ impl Writer {
         let is_announcement = matches!(event, Event::Announced(..) | Event::Heads(..));
         let is_delivery = matches!(event, Event::Replied(.., Some(_)) | Event::Blocks(_));
         match self.step(event) {
-            Ok(()) if is_announcement => self.following.heard(self.replica.behind_since(), self.now()),
+            Ok(()) if is_announcement => {
+                self.following.heard(self.replica.behind_since(), self.now());
+                self.shared.has_heard.store(true, std::sync::atomic::Ordering::Release);
+            }
             Ok(()) if is_delivery => self.following.received(self.now()),
             Ok(()) => {}
             Err(error) => tracing::error!(%error, "cannot merge a change from another peer"),

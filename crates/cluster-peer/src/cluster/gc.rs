@@ -4,6 +4,7 @@ use super::MainCluster;
 use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use cluster_component::PageStream;
+use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Target};
@@ -94,6 +95,21 @@ impl MainCluster {
         Ok(blocking(|| former::forget(store))?)
     }
 
+    /// Some of the copies from before a cleanup or an import, if the pinset lacks their pins and may not be back yet.
+    pub(super) async fn former_copies(&self) -> Result<Vec<Cid>, ClusterError> {
+        let store = &*self.parts.store;
+        let Some(since) = blocking(|| former::since(store))? else { return Ok(Vec::new()) };
+        let mut after = None;
+        loop {
+            let mut cids = blocking(|| former::page(store, List::Held, after.as_ref()))?;
+            after = cids.last().copied();
+            blocking(|| cids.retain(|cid| self.state.contains(cid) != Ok(true)));
+            if after.is_none() || !cids.is_empty() {
+                return Ok(if self.is_former_pinset_back(since).await? { Vec::new() } else { cids });
+            }
+        }
+    }
+
     /// Fails while the pins of the daemon lack content that the pinset wants.
     async fn check_collectable(&self) -> Result<(), ClusterError> {
         self.wait_for_pinset().await?;
@@ -109,13 +125,14 @@ impl MainCluster {
     async fn wait_for_pinset(&self) -> Result<(), ClusterError> {
         let clock = &*self.parts.clock;
         let received = async {
-            while self.parts.consensus.is_catching_up() {
-                sleep(clock, LOOKED_FOR_EVERY).await;
+            let mut pauses = Backoff::new(LOOKED_FOR_EVERY, Duration::from_secs(1));
+            while self.lacks_pinset().await {
+                sleep(clock, pauses.next_pause()).await;
             }
         };
-        in_time(clock, RECEIVED_WITHIN, received)
-            .await
-            .ok_or(ClusterError::NotReady("the pinset is still being received: collect garbage when the peer is ready"))
+        in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(
+            "the pinset is still being received: collect garbage when the peer is ready, and another member runs",
+        ))
     }
 
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do

@@ -133,7 +133,9 @@ pub struct MainCluster {
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
     ready: watch::Sender<bool>,
-    /// Members that it has not met yet.
+    /// By the steady clock.
+    made_at: Duration,
+    /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
@@ -187,6 +189,7 @@ impl MainCluster {
     pub fn new(config: ClusterConfig, parts: Parts) -> Self {
         let state = parts.consensus.state();
         let (ready, _) = watch::channel(false);
+        let made_at = parts.clock.now().mono;
         let (removed, _) = watch::channel(false);
         let (failed, _) = watch::channel(None);
         let own_drain = Arc::new(OwnDrain::default());
@@ -216,6 +219,7 @@ impl MainCluster {
             state,
             alerts: Mutex::default(),
             ready,
+            made_at,
             contacts: Mutex::default(),
             daemon_answers: AtomicBool::new(false),
             daemon_is_down: AtomicBool::new(false),

@@ -37,14 +37,21 @@ impl MainCluster {
     }
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
-    /// the versions that they replace. Also the uploads that their holders have not confirmed. This reads the whole pinset.
+    /// the versions that they replace. Also the uploads that their holders have not confirmed, and the copies of a pinset
+    /// that is not back. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
         const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
         const UPLOADED: &str =
             "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
+        const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back: start \
+                              all earlier members, or remove them";
+        if self.lacks_pinset().await {
+            return Err(ClusterError::NotReady("this peer has not received the pinset of the other members yet"));
+        }
         let replacements = self.replacements()?;
         let mut waiting = Vec::new();
+        self.former_copies().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, FORMER, cid));
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.try_next().await? {
             let stored = self.stored_without_pin(&page, &replacements).await;

@@ -50,7 +50,7 @@ fn proc_the_manager_and_probes_learn_when_a_peer_is_ready() {
 }
 
 #[test]
-fn proc_a_new_peer_is_ready_only_with_the_pinset_and_the_metrics_of_its_members() {
+fn proc_a_new_peer_is_not_ready_and_gives_up_nothing_until_it_has_the_pinset() {
     let [first, new] = [0; 2].map(|_| Place::new(&[], "127.0.0.1"));
     first.configure(&[], talkative);
     let member = first.start();
@@ -65,11 +65,19 @@ fn proc_a_new_peer_is_ready_only_with_the_pinset_and_the_metrics_of_its_members(
 
     // With another name, it hears no announcements.
     let mut peer = start_as("other", "waiting for the pinset");
+    peer.ctl(&["peers", "drain", &new.id]);
+    let refused = peer.ctl(&["ipfs", "gc", "--local"]);
+    assert!(refused.stdout.contains("the pinset is still being received"), "{refused:?}");
+    peer.hear("has not received the pinset");
+    peer.ctl(&["peers", "drain", "--cancel", &new.id]);
+    // A pin of its own is not the pinset.
+    peer.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]);
+    peer.hear("waiting for the pinset");
     assert!(status_of(&peer, "/health/ready").starts_with("HTTP/1.1 503"));
     assert!(peer.stop().success());
 
     let peer = start_as("ipfs-cluster", crate::peer::READY);
-    assert_eq!(peer.ctl(&["pin", "ls"]).stdout.lines().count(), 1);
+    crate::raft_cluster::has_all(&peer, 2);
     assert_eq!(peer.ctl(&["health", "metrics", "freespace"]).stdout.lines().count(), 2);
 }
 
