@@ -507,8 +507,8 @@ impl Consensus for CrdtConsensus {
         self.parts.metrics.lag(self.parts.clock.now().mono)
     }
 
-    fn has_heard(&self) -> bool {
-        self.shared.has_heard.load(std::sync::atomic::Ordering::Acquire)
+    fn has_heard_from(&self, peer: &PeerId) -> bool {
+        self.shared.heard.lock().contains(peer)
     }
 
     fn is_catching_up(&self) -> bool {

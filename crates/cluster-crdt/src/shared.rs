@@ -2,8 +2,8 @@
 
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
-use cluster_types::HistoryInfo;
 use cluster_types::store::{Datastore, Table};
+use cluster_types::{HistoryInfo, PeerId};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ const RECLAIMS_APART: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    /// Whether another peer has announced its changes since the start.
-    pub(crate) has_heard: std::sync::atomic::AtomicBool,
+    /// The peers that have announced their changes since the start.
+    pub(crate) heard: Mutex<BTreeSet<PeerId>>,
     /// For the operator.
     pub(crate) history: Mutex<HistoryInfo>,
     /// Why the replica has stopped for good.

@@ -137,6 +137,11 @@ pub trait Reports: Send + Sync + 'static {
     /// The text says what the peer is waiting for.
     fn check_ready(&self) -> Result<(), ClusterError>;
 
+    /// Whether this peer began without a pinset, and has no proof yet that it has that of the cluster.
+    fn lacks_first_pinset(&self) -> bool {
+        false
+    }
+
     /// The state of the whole cluster.
     async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
         Ok(self.diagnosis().await?.health)

@@ -191,9 +191,9 @@ pub trait Consensus: Component {
         Duration::ZERO
     }
 
-    /// Whether it has learned since its start which changes another peer has. Until then, it can lack any without being
+    /// Whether it has learned since its start which changes this peer has. Until then, it can lack them without being
     /// [behind](Self::behind). The default is for a consensus that knows that when it is [ready](Self::ready).
-    fn has_heard(&self) -> bool {
+    fn has_heard_from(&self, _peer: &PeerId) -> bool {
         true
     }
 

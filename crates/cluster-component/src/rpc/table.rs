@@ -164,8 +164,8 @@ fn digest(consensus: &dyn component::Consensus) -> Result<StateDigestOf, Cluster
     Ok(StateDigestOf { pins: state.len()?, digest: state.digest()?, behind_seconds })
 }
 
-fn report(consensus: &dyn component::Consensus) -> Result<PinsetReport, ClusterError> {
-    let is_behind = consensus.is_catching_up() || !consensus.behind().is_zero();
+fn report(consensus: &dyn component::Consensus, own: &dyn component::Reports) -> Result<PinsetReport, ClusterError> {
+    let is_behind = own.lacks_first_pinset() || consensus.is_catching_up() || !consensus.behind().is_zero();
     Ok(PinsetReport { digest: consensus.state().digest()?, is_behind })
 }
 
@@ -232,7 +232,7 @@ rpc_table! {
         /// Changes whether a member is draining, or only returns its progress.
         Closed unary PeerDrain ((PeerId, Option<DrainOrder>)) -> DrainProgress = |c, (peer, order)| c.members.peer_drain(peer, order);
         /// The digest of this peer's pinset, and whether it is still receiving changes.
-        Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus) };
+        Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus, &*c.reports) };
         /// The digest of this peer's requests for each CID.
         Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move {
             c.consensus.wait_for_sync().await?;

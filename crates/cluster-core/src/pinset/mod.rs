@@ -3,6 +3,7 @@
 //! As in the reference: `cluster.go`, setupPin, checkPinType, setupReplicationFactor, PinUpdate, Unpin. Errors have the
 //! reference's texts, because clients compare them.
 
+pub mod arrival;
 pub mod derived;
 pub mod digest;
 pub mod expiry;

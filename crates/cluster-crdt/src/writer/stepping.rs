@@ -15,6 +15,9 @@ use cluster_types::{Cid, Pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The most peers whose announcements are remembered. All peers of a public cluster can be trusted.
+const HEARD_MAX: usize = 10_000;
+
 /// If the time of day jumps by more than this, the machine may have been resumed from a snapshot of its memory.
 const JUMP_MAX: Duration = Duration::from_secs(5);
 
@@ -25,12 +28,17 @@ impl Writer {
         if self.retry_at.is_some_and(|retry_at| retry_at > self.now()) {
             return;
         }
-        let is_announcement = matches!(event, Event::Announced(..) | Event::Heads(..));
+        let announcer = match event {
+            Event::Announced(peer, _) | Event::Heads(peer, _) => Some(peer),
+            _ => None,
+        };
         let is_delivery = matches!(event, Event::Replied(.., Some(_)) | Event::Blocks(_));
         match self.step(event) {
-            Ok(()) if is_announcement => {
+            Ok(()) if announcer.is_some() => {
                 self.following.heard(self.replica.behind_since(), self.now());
-                self.shared.has_heard.store(true, std::sync::atomic::Ordering::Release);
+                let mut heard = self.shared.heard.lock();
+                let has_room = heard.len() < HEARD_MAX;
+                heard.extend(announcer.filter(|_| has_room));
             }
             Ok(()) if is_delivery => self.following.received(self.now()),
             Ok(()) => {}

@@ -1,10 +1,10 @@
 //! Garbage collection over all peers, and what it must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
+use super::readiness::LACKS_PINSET;
 use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use cluster_component::PageStream;
-use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Target};
@@ -125,14 +125,11 @@ impl MainCluster {
     async fn wait_for_pinset(&self) -> Result<(), ClusterError> {
         let clock = &*self.parts.clock;
         let received = async {
-            let mut pauses = Backoff::new(LOOKED_FOR_EVERY, Duration::from_secs(1));
-            while self.lacks_pinset().await {
-                sleep(clock, pauses.next_pause()).await;
+            while self.lacks_pinset() {
+                sleep(clock, LOOKED_FOR_EVERY).await;
             }
         };
-        in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(
-            "the pinset is still being received: collect garbage when the peer is ready, and another member runs",
-        ))
+        in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
     }
 
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do

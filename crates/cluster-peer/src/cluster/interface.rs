@@ -10,12 +10,13 @@ use cluster_component::component::{
 };
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker as TrackerRpc;
+use cluster_core::pinset::arrival::Arrival;
 use cluster_core::pinset::sharded;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
 use cluster_types::pin_change::PinChange;
-use cluster_types::problem::{Diagnosis, Problem};
+use cluster_types::problem::{Diagnosis, Problem, ProblemKind};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
@@ -277,12 +278,16 @@ impl Reports for MainCluster {
         if !self.daemon_answers.load(Ordering::Relaxed) {
             return Err(ClusterError::NotReady("the IPFS daemon does not answer"));
         }
-        if self.parts.consensus.is_catching_up() {
+        if self.parts.consensus.is_catching_up() || *self.arrival.borrow() == Arrival::Awaited {
             return Err(ClusterError::NotReady("the pinset is still being received from the other peers"));
         }
         // Looks up any CID, which fails if the datastore does. This is cheap, however large the pinset is.
         self.state.contains(&Cid(Default::default()))?;
         Ok(())
+    }
+
+    fn lacks_first_pinset(&self) -> bool {
+        self.arrival.borrow().is_open()
     }
 
     async fn diagnosis(self: Arc<Self>) -> Result<Diagnosis, ClusterError> {
@@ -292,7 +297,13 @@ impl Reports for MainCluster {
 
     async fn own_problems(&self) -> Result<Vec<Problem>, ClusterError> {
         let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
-        Ok(self.health.own_problems(self.check_ready(), &workers).await)
+        let mut problems = self.health.own_problems(self.check_ready(), &workers).await;
+        if *self.arrival.borrow() == Arrival::Unproven {
+            let text = "this peer began without pins, and no member that can have the pinset has sent it: start those in its \
+                        peerstore and its addresses, or remove them";
+            problems.push(Problem::new(ProblemKind::PinsetBehind, text));
+        }
+        Ok(problems)
     }
 
     async fn copies(&self) -> Result<BelowMinimum, ClusterError> {

@@ -62,6 +62,7 @@ use cluster_component::ports::{Clock, Entropy, Network};
 use cluster_component::rpc::{Components, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::{SharedBlocking, TaskScope};
 use cluster_component::trace::Tracer;
+use cluster_core::pinset::arrival::Arrival;
 use cluster_core::pinset::overlaps::Overlaps;
 use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
@@ -133,8 +134,7 @@ pub struct MainCluster {
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
     ready: watch::Sender<bool>,
-    /// By the steady clock.
-    made_at: Duration,
+    arrival: watch::Sender<Arrival>,
     /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.
@@ -189,7 +189,6 @@ impl MainCluster {
     pub fn new(config: ClusterConfig, parts: Parts) -> Self {
         let state = parts.consensus.state();
         let (ready, _) = watch::channel(false);
-        let made_at = parts.clock.now().mono;
         let (removed, _) = watch::channel(false);
         let (failed, _) = watch::channel(None);
         let own_drain = Arc::new(OwnDrain::default());
@@ -219,7 +218,7 @@ impl MainCluster {
             state,
             alerts: Mutex::default(),
             ready,
-            made_at,
+            arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             daemon_answers: AtomicBool::new(false),
             daemon_is_down: AtomicBool::new(false),

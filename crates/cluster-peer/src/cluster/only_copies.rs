@@ -1,6 +1,7 @@
 //! Counts the pins that have no copy without a certain peer, so that an operator knows what its removal costs.
 
 use super::MainCluster;
+use super::readiness::LACKS_PINSET;
 use cluster_component::errors::ClusterError;
 use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
@@ -46,8 +47,8 @@ impl MainCluster {
             "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
         const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back: start \
                               all earlier members, or remove them";
-        if self.lacks_pinset().await {
-            return Err(ClusterError::NotReady("this peer has not received the pinset of the other members yet"));
+        if self.lacks_pinset() {
+            return Err(ClusterError::NotReady(LACKS_PINSET));
         }
         let replacements = self.replacements()?;
         let mut waiting = Vec::new();

@@ -68,16 +68,17 @@ fn proc_a_new_peer_is_not_ready_and_gives_up_nothing_until_it_has_the_pinset() {
     peer.ctl(&["peers", "drain", &new.id]);
     let refused = peer.ctl(&["ipfs", "gc", "--local"]);
     assert!(refused.stdout.contains("the pinset is still being received"), "{refused:?}");
-    peer.hear("has not received the pinset");
+    peer.hear("cannot determine the drain progress");
     peer.ctl(&["peers", "drain", "--cancel", &new.id]);
-    // A pin of its own is not the pinset.
+    // A pin of its own is not the pinset, also after a restart.
     peer.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]);
-    peer.hear("waiting for the pinset");
+    assert!(peer.stop().success());
+    let mut peer = start_as("other", "waiting for the pinset");
     assert!(status_of(&peer, "/health/ready").starts_with("HTTP/1.1 503"));
     assert!(peer.stop().success());
 
     let peer = start_as("ipfs-cluster", crate::peer::READY);
-    crate::raft_cluster::has_all(&peer, 2);
+    assert_eq!(peer.ctl(&["pin", "ls"]).stdout.lines().count(), 2);
     assert_eq!(peer.ctl(&["health", "metrics", "freespace"]).stdout.lines().count(), 2);
 }
 
@@ -146,4 +147,26 @@ fn hear_all(peer: &Peer, mut texts: Vec<&str>) {
         let line = peer.hear("");
         texts.retain(|text| !line.contains(text));
     }
+}
+
+#[test]
+fn proc_new_peers_are_no_proof_for_each_other_while_the_member_with_the_pinset_is_down() {
+    let places = [0; 3].map(|_| Place::new(&[], "127.0.0.1"));
+    let addresses = places.each_ref().map(|place| place.address.clone());
+    places[0].configure(&[], talkative);
+    let mut member = places[0].start();
+    member.ctl(&["pin", "add", "--no-status", &crate::pins::cid(0).to_string()]);
+    assert!(member.stop().success());
+    let [one, _other] = [1, 2].map(|at| {
+        places[at].configure(&addresses, talkative);
+        places[at].start()
+    });
+    one.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]);
+
+    assert!(one.ctl(&["ipfs", "gc", "--local"]).stdout.contains("the pinset is still being received"));
+    assert!(one.ctl(&["health"]).stdout.contains("began without pins"));
+
+    let _member = member.again();
+    crate::raft_cluster::has_all(&one, 2);
+    assert_eq!(one.ctl(&["ipfs", "gc", "--local"]).code, 0);
 }

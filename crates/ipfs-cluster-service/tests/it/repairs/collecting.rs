@@ -25,10 +25,10 @@ fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
     assert_eq!(worker(port, "ipfs-gc"), (false, false));
 
     let run = cluster.peer(1).ctl(&["ipfs", "gc", "--local"]);
-    assert!(run.code != 0 && run.stdout.contains("pins-lost"), "{run:?}");
+    assert!(run.code != 0 && run.stdout.contains("start a member"), "{run:?}");
     assert_eq!(cluster.peer(1).ctl(&["ipfs", "gc"]).code, 1);
     let answer = at_proxy(&cluster, 1, "repo/gc?stream-errors=true");
-    assert!(answer.contains("pins-lost"), "{answer}");
+    assert!(answer.contains("start a member"), "{answer}");
     // A new pin begins another pinset, which says nothing about the old content.
     cluster.ctl(1, &["pin", "add", "--no-status", "bafkqaaa"]);
     assert_ne!(cluster.peer(1).ctl(&["ipfs", "gc", "--local"]).code, 0);

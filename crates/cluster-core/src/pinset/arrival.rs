@@ -1,0 +1,84 @@
+//! Decides whether a peer that began without a pinset has that of its cluster. Its daemon can hold the only copies of pins that
+//! it does not know yet, so it gives up nothing until then. Its own pins prove nothing, and neither do those of another new peer.
+
+/// What a member says, compared with this peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Witness {
+    /// It does not answer.
+    Down,
+    /// It answers, but does not say whether it has pins.
+    Unknown,
+    /// It has pins of which this peer has not heard.
+    Ahead,
+    /// It has nothing more, but no pins, or may itself lack the pinset.
+    New,
+    /// It has the pinset, and this peer has heard of all of it.
+    Level,
+}
+
+/// How far the first pinset of a peer is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// It is on its way. The peer is not ready.
+    Awaited,
+    /// A member that does not answer can have it. The peer is ready, since that can also be one that has yet to start.
+    Unproven,
+    /// There is neither a pin nor another member so far.
+    Alone,
+    /// The peer has it.
+    Complete,
+}
+
+impl Arrival {
+    /// `is_early`: a member that does not say whether it has pins would not have announced them yet.
+    #[must_use]
+    pub fn of(witnesses: &[Witness], has_pins: bool, is_early: bool) -> Self {
+        let any = |witness| witnesses.contains(&witness);
+        if witnesses.is_empty() && !has_pins {
+            Self::Alone
+        } else if any(Witness::Level) || witnesses.iter().all(|witness| *witness == Witness::New) {
+            Self::Complete
+        } else if any(Witness::Ahead) || any(Witness::Unknown) && is_early {
+            Self::Awaited
+        } else {
+            Self::Unproven
+        }
+    }
+
+    /// Whether other members can have pins that the peer does not know.
+    #[must_use]
+    pub fn is_open(self) -> bool {
+        matches!(self, Self::Awaited | Self::Unproven)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Arrival::*;
+    use super::Witness::*;
+    use super::*;
+
+    #[test]
+    fn one_member_with_the_pinset_is_proof_and_new_ones_only_all_together() {
+        let cases = [
+            ([Level, Down], Complete),
+            ([New, New], Complete),
+            ([New, Down], Unproven),
+            ([New, Ahead], Awaited),
+            ([Down, Down], Unproven),
+        ];
+        for (witnesses, arrival) in cases {
+            assert_eq!([false, true].map(|has_pins| Arrival::of(&witnesses, has_pins, false)), [arrival; 2]);
+        }
+    }
+
+    #[test]
+    fn a_peer_that_gets_a_pin_while_it_knows_no_other_has_founded_a_cluster() {
+        assert_eq!([false, true].map(|has_pins| Arrival::of(&[], has_pins, true)), [Alone, Complete]);
+    }
+
+    #[test]
+    fn a_member_that_does_not_say_delays_readiness_only_until_it_would_have_announced_its_pins() {
+        assert_eq!([true, false].map(|is_early| Arrival::of(&[Unknown], false, is_early)), [Awaited, Unproven]);
+    }
+}
