@@ -116,9 +116,13 @@ impl Calls {
     fn close(&self, file: Arc<File>) {
         let Some(threads) = &self.0 else { return };
         let hung = threads.hung.lock().clone();
+        let close = move || {
+            drop(file);
+            Ok(())
+        };
         match hung {
-            Some(thread) => drop(thread.send(Box::new(move || drop(file)))),
-            None => drop(threads.run(SLOW_SECS, move || Ok(file).map(drop))),
+            Some(thread) => drop(thread.send(Box::new(move || drop(close())))),
+            None => drop(threads.run(SLOW_SECS, close)),
         }
     }
 }
