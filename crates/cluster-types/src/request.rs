@@ -236,10 +236,13 @@ impl Requests {
             .then(|| format!("it is pinned in shards, but without the requests of {owners:?} ({advice})"))
     }
 
-    /// The owner whose request names the pin: the shared one, or else the oldest. Followed names come last.
+    /// The owner whose request names the pin: the shared one, or else the oldest. Followed names come last. A part of
+    /// sharded content stays one, whoever else has pinned its CID.
     #[must_use]
     pub fn first_owner(&self) -> Option<&Owner> {
-        let rank = |(owner, pin): &(&Owner, &Pin)| (**owner != Owner::SHARED, owner.is_followed(), pin.timestamp);
+        let rank = |(owner, pin): &(&Owner, &Pin)| {
+            (!is_part(pin.kind), **owner != Owner::SHARED, owner.is_followed(), pin.timestamp)
+        };
         self.by_owner.iter().min_by_key(rank).map(|(owner, _)| owner)
     }
 
@@ -326,6 +329,10 @@ pub fn pin_part(stored: &[u8]) -> &[u8] {
     }
 }
 
+fn is_part(kind: PinType) -> bool {
+    matches!(kind, PinType::Shard | PinType::ClusterDag)
+}
+
 /// Raises a pin to what a request asks.
 fn satisfy(pin: &mut Pin, request: &Pin) {
     let (options, asked) = (&mut pin.options, &request.options);
@@ -335,7 +342,7 @@ fn satisfy(pin: &mut Pin, request: &Pin) {
     let is_permanent = options.expire_at.is_zero() || asked.expire_at.is_zero();
     options.expire_at = if is_permanent { Timestamp::ZERO } else { options.expire_at.max(asked.expire_at) };
     options.pin_update = options.pin_update.or(asked.pin_update);
-    if request.kind == pin.kind {
+    if request.kind == pin.kind || is_part(pin.kind) && request.kind == PinType::Data {
         pin.max_depth = most(pin.max_depth, request.max_depth);
         options.mode = PinMode::from_max_depth(pin.max_depth);
     }

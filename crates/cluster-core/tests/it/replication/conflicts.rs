@@ -75,6 +75,24 @@ fn a_sharded_root_wins_against_a_direct_pin() {
 }
 
 #[test]
+fn a_shard_stays_one_and_keeps_its_blocks_whoever_pins_its_cid_at_the_same_time() {
+    let whole = Whole { root: numbered_cid(1), list: numbered_cid(2) };
+    let shard = sharded::shard(numbered_cid(0), 0, None, 9, &version("root", 0, 1).options);
+    for owner in [whole.owner(), Owner::SHARED] {
+        for (max_depth, combined) in [(0, shard.max_depth), (-1, -1)] {
+            let (mut one, mut other) = pair(1);
+            one.edit([Edit::Request(owner.clone(), shard.clone())]);
+            (0..3).for_each(|_| other.edit([request(Pin { max_depth, ..version("plain", 0, 1) })]));
+
+            exchange(&mut one, &mut other);
+
+            let form = |peer| shown(peer).map(|pin| (pin.kind, pin.max_depth));
+            assert_eq!([&one, &other].map(form), [Some((shard.kind, combined)); 2]);
+        }
+    }
+}
+
+#[test]
 fn concurrent_versions_of_a_name_combine_to_the_youngest() {
     let made = |by, number| {
         let mut pin = Pin { timestamp: Timestamp::from_unix(by as i64, 0), ..version("site", 0, 1) };
