@@ -110,7 +110,7 @@ impl BackupComponent {
             }
             BackupOrder::Create => {
                 // A peer that is still receiving the pinset would save a part of it as the whole.
-                rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
+                rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
                 if self.status().last_backup.is_some() {
                     location::check_is_mounted(&self.config)?;
                 }

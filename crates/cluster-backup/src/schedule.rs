@@ -67,7 +67,7 @@ async fn has_work(this: &BackupComponent) -> bool {
             this.remember(|status| status.expected_since = Some(now));
         }
     }
-    rpc.call::<Cluster::Ready>(Target::Local, ()).await.is_ok()
+    rpc.call::<Cluster::HasPinset>(Target::Local, ()).await.is_ok()
 }
 
 /// Returns when the job has finished. `None`: it did not begin, because another one is running.

@@ -137,9 +137,17 @@ pub trait Reports: Send + Sync + 'static {
     /// The text says what the peer is waiting for.
     fn check_ready(&self) -> Result<(), ClusterError>;
 
-    /// Whether this peer began without a pinset, and has no proof yet that it has that of the cluster.
-    fn lacks_first_pinset(&self) -> bool {
-        false
+    /// As [`check_ready`](Self::check_ready), and no other member is known to have pins that this peer has yet to receive.
+    ///
+    /// # Errors
+    /// The text says what the peer is waiting for.
+    fn check_pinset(&self) -> Result<(), ClusterError> {
+        self.check_ready()
+    }
+
+    /// While this peer waits for its first pinset: itself, and the members that can have it. Otherwise none.
+    fn awaited_members(&self) -> Vec<PeerId> {
+        Vec::new()
     }
 
     /// The state of the whole cluster.

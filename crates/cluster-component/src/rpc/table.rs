@@ -164,8 +164,8 @@ fn digest(consensus: &dyn component::Consensus) -> Result<StateDigestOf, Cluster
     Ok(StateDigestOf { pins: state.len()?, digest: state.digest()?, behind_seconds })
 }
 
-fn report(consensus: &dyn component::Consensus, own: &dyn component::Reports) -> Result<PinsetReport, ClusterError> {
-    let is_behind = own.lacks_first_pinset() || consensus.is_catching_up() || !consensus.behind().is_zero();
+fn report(consensus: &dyn component::Consensus) -> Result<PinsetReport, ClusterError> {
+    let is_behind = consensus.is_catching_up() || !consensus.behind().is_zero();
     Ok(PinsetReport { digest: consensus.state().digest()?, is_behind })
 }
 
@@ -216,6 +216,10 @@ rpc_table! {
         Trusted unary Release (()) -> VersionOf = |_c, ()| value(VersionOf { version: env!("CARGO_PKG_VERSION").into() });
         /// Succeeds if this peer can do its work; the error says what it is waiting for.
         Closed unary Ready (()) -> () = |c, ()| async move { c.reports.check_ready() };
+        /// The same, and this peer has the whole pinset as far as it can know. The reference does not have it.
+        Closed unary HasPinset (()) -> () = |c, ()| async move { c.reports.check_pinset() };
+        /// The peers from which this one waits for its first pinset, with itself. The reference does not have it.
+        Open unary AwaitedMembers (()) -> Vec<PeerId> = |c, ()| async move { Ok::<_, ClusterError>(c.reports.awaited_members()) };
         /// Information about every member.
         Trusted stream Peers (()) -> PeerInfo = |c, ()| Arc::clone(&c.members).peers();
         /// Adds a peer to the cluster.
@@ -232,7 +236,7 @@ rpc_table! {
         /// Changes whether a member is draining, or only returns its progress.
         Closed unary PeerDrain ((PeerId, Option<DrainOrder>)) -> DrainProgress = |c, (peer, order)| c.members.peer_drain(peer, order);
         /// The digest of this peer's pinset, and whether it is still receiving changes.
-        Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus, &*c.reports) };
+        Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus) };
         /// The digest of this peer's requests for each CID.
         Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move {
             c.consensus.wait_for_sync().await?;

@@ -56,6 +56,7 @@ fn method_policies_match_the_reference() {
         "Cluster.Version",
         "Cluster.DrainProgress",
         "Cluster.PinsetReport",
+        "Cluster.AwaitedMembers",
         "PinTracker.Holds",
         "PinTracker.Confirm",
         "Cluster.PinVersions",

@@ -10,13 +10,13 @@ pub enum Witness {
     Unknown,
     /// It has pins of which this peer has not heard.
     Ahead,
-    /// It has nothing more, but no pins, or may itself lack the pinset.
+    /// It has nothing more, but may itself lack the pinset.
     New,
     /// It has the pinset, and this peer has heard of all of it.
     Level,
 }
 
-/// How far the first pinset of a peer is.
+/// How far the pinset of a peer is, after its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
     /// It is on its way. The peer is not ready.
@@ -30,7 +30,7 @@ pub enum Arrival {
 }
 
 impl Arrival {
-    /// `is_early`: a member that does not say whether it has pins would not have announced them yet.
+    /// For a peer that began without pins. `is_early`: the members may not have announced their pins yet.
     #[must_use]
     pub fn of(witnesses: &[Witness], has_pins: bool, is_early: bool) -> Self {
         let any = |witness| witnesses.contains(&witness);
@@ -43,6 +43,12 @@ impl Arrival {
         } else {
             Self::Unproven
         }
+    }
+
+    /// For a peer that has had the pinset before. It waits only for the changes of members that run.
+    #[must_use]
+    pub fn after_restart(witnesses: &[Witness], is_early: bool) -> Self {
+        if is_early && witnesses.contains(&Witness::Ahead) { Self::Awaited } else { Self::Complete }
     }
 
     /// Whether other members can have pins that the peer does not know.
@@ -70,6 +76,15 @@ mod tests {
         for (witnesses, arrival) in cases {
             assert_eq!([false, true].map(|has_pins| Arrival::of(&witnesses, has_pins, false)), [arrival; 2]);
         }
+    }
+
+    #[test]
+    fn a_restarted_peer_waits_a_while_for_each_member_that_runs_and_is_ahead() {
+        assert_eq!(
+            [true, false].map(|is_early| Arrival::after_restart(&[Level, Ahead], is_early)),
+            [Awaited, Complete]
+        );
+        assert_eq!(Arrival::after_restart(&[Down, Unknown], true), Complete);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
 use cluster_types::pin_change::PinChange;
-use cluster_types::problem::{Diagnosis, Problem, ProblemKind};
+use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
@@ -286,8 +286,13 @@ impl Reports for MainCluster {
         Ok(())
     }
 
-    fn lacks_first_pinset(&self) -> bool {
-        self.arrival.borrow().is_open()
+    fn check_pinset(&self) -> Result<(), ClusterError> {
+        self.check_ready()?;
+        if self.lacks_pinset() { Err(ClusterError::NotReady(super::readiness::LACKS_PINSET)) } else { Ok(()) }
+    }
+
+    fn awaited_members(&self) -> Vec<PeerId> {
+        self.awaited.lock().iter().flat_map(|peers| peers.iter().copied().chain([self.parts.rpc.me()])).collect()
     }
 
     async fn diagnosis(self: Arc<Self>) -> Result<Diagnosis, ClusterError> {
@@ -298,11 +303,7 @@ impl Reports for MainCluster {
     async fn own_problems(&self) -> Result<Vec<Problem>, ClusterError> {
         let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
         let mut problems = self.health.own_problems(self.check_ready(), &workers).await;
-        if *self.arrival.borrow() == Arrival::Unproven {
-            let text = "this peer began without pins, and no member that can have the pinset has sent it: start those in its \
-                        peerstore and its addresses, or remove them";
-            problems.push(Problem::new(ProblemKind::PinsetBehind, text));
-        }
+        problems.extend(self.pinset_problem());
         Ok(problems)
     }
 

@@ -21,10 +21,10 @@ impl Component for MainCluster {
         if let Err(error) = former::note_start(&*self.parts.store, self.parts.clock.now().wall) {
             tracing::warn!(%error, "cannot note since when this peer has its pinset");
         }
-        if let Err(error) = self.note_empty_start() {
+        if let Err(error) = self.begin_to_await_pinset() {
             tracing::warn!(%error, "cannot note that this peer waits for its first pinset");
         }
-        tasks.spawn_until_stopped("cluster-pinset", Arc::clone(&self).await_first_pinset());
+        tasks.spawn_until_stopped("cluster-pinset", Arc::clone(&self).await_pinset());
         self.expect_metrics();
         self.report_addresses();
         tasks.spawn_until_stopped("cluster-ready", Arc::clone(&self).become_ready());

@@ -135,6 +135,8 @@ pub struct MainCluster {
     alerts: Mutex<VecDeque<Alert>>,
     ready: watch::Sender<bool>,
     arrival: watch::Sender<Arrival>,
+    /// The members that can have the first pinset, until it is here.
+    awaited: Mutex<Option<std::collections::BTreeSet<PeerId>>>,
     /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.
@@ -218,6 +220,7 @@ impl MainCluster {
             state,
             alerts: Mutex::default(),
             ready,
+            awaited: Mutex::default(),
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             daemon_answers: AtomicBool::new(false),

@@ -9,6 +9,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
+use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId, PinsetDigest, TrackerStatus};
 use futures::future::join_all;
@@ -18,8 +19,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Exists from a start without pins until the pinset is complete, so that a pin and a restart do not end the wait.
-const AWAITED: StoredValue<bool> = StoredValue::new(Table::Peer, b"pinset-awaited");
+/// The IDs of the members that can have the pinset. It exists from a start without pins until the pinset is complete, so that
+/// neither a pin nor a restart with other addresses ends the wait.
+const AWAITED: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"pinset-awaited");
+
+/// The most members in that row.
+const AWAITED_MAX: usize = 64;
 
 /// The most peers that are asked. A public cluster has thousands.
 const ASKED_MAX: usize = 16;
@@ -55,23 +60,57 @@ impl MainCluster {
         self.arrival.borrow().is_open() || self.parts.consensus.is_catching_up()
     }
 
+    /// Names the members that are down, if only they can have the pinset.
+    pub(super) fn pinset_problem(&self) -> Option<Problem> {
+        let awaited = self.awaited.lock().clone().filter(|_| *self.arrival.borrow() == Arrival::Unproven)?;
+        let connected = self.parts.network.connected();
+        let is_away = |peer: &&PeerId| !connected.contains(peer) && !self.parts.consensus.has_left(peer);
+        let away = Vec::from_iter(awaited.iter().filter(is_away).map(PeerId::to_string)).join(", ");
+        let text = format!(
+            "this peer began without pins, and no member that has the pinset has sent it: start the members that are down, or \
+             remove them with `ipfs-cluster-ctl peers rm` ({away})"
+        );
+        Some(Problem::new(ProblemKind::PinsetBehind, text))
+    }
+
     /// Call this before clients can change the pinset. With a leader, the consensus is ready only when it has the pinset.
-    pub(super) fn note_empty_start(&self) -> Result<(), ClusterError> {
-        let store = &*self.parts.store;
-        if self.parts.consensus.leadership() == Leadership::EveryPeer
-            && (self.state.is_empty()? || AWAITED.get(store)?.is_some())
-        {
-            self.arrival.send_replace(Arrival::Awaited);
-            AWAITED.set(store, Some(&true))?;
+    pub(super) fn begin_to_await_pinset(&self) -> Result<(), ClusterError> {
+        if self.parts.consensus.leadership() != Leadership::EveryPeer {
+            return Ok(());
+        }
+        self.arrival.send_replace(Arrival::Awaited);
+        let row = AWAITED.get(&*self.parts.store)?;
+        if row.is_some() || self.state.is_empty()? {
+            *self.awaited.lock() = Some(row.iter().flatten().filter_map(|id| id.parse().ok()).collect());
+            self.await_also(self.known_members());
+            self.store_awaited()?;
         }
         Ok(())
     }
 
+    /// Returns whether this peer waits for its first pinset, and any of these members is new to it.
+    fn await_also(&self, peers: impl IntoIterator<Item = PeerId>) -> bool {
+        let mut awaited = self.awaited.lock();
+        let Some(awaited) = awaited.as_mut() else { return false };
+        let before = awaited.len();
+        for peer in peers.into_iter().filter(|peer| *peer != self.parts.rpc.me()) {
+            if awaited.len() < AWAITED_MAX {
+                awaited.insert(peer);
+            }
+        }
+        awaited.len() > before
+    }
+
+    fn store_awaited(&self) -> Result<(), ClusterError> {
+        let row = self.awaited.lock().as_ref().map(|peers| peers.iter().map(PeerId::to_string).collect());
+        Ok(blocking(|| AWAITED.set(&*self.parts.store, row.as_ref()))?)
+    }
+
     /// Returns when this peer can place pins at the members that run, and no pinset is known to be on its way.
     pub(super) async fn meet_members(&self) {
+        self.connect_contacts().await;
         let ask = async |peer| self.is_running(peer).await.then_some(peer);
-        let running =
-            Vec::from_iter(join_all(self.known_members().await.into_iter().map(ask)).await.into_iter().flatten());
+        let running = Vec::from_iter(join_all(self.known_members().into_iter().map(ask)).await.into_iter().flatten());
         while self.are_metrics_of_any_coming(&running).await {
             sleep(&*self.parts.clock, LOOK_EVERY).await;
         }
@@ -80,24 +119,22 @@ impl MainCluster {
     }
 
     /// Asks the members until this peer has the pinset.
-    pub(super) async fn await_first_pinset(self: Arc<Self>) {
+    pub(super) async fn await_pinset(self: Arc<Self>) {
         let clock = &*self.parts.clock;
         let announced_by = clock.now().mono + ANNOUNCED_WITHIN;
         let mut pauses = PAUSES;
         let mut has_logged = false;
         while *self.arrival.borrow() != Arrival::Complete {
-            // Before the members are listed: a pin that one of them sends meanwhile is not that of a founder.
-            let has_pins = self.state.is_empty() == Ok(false);
-            let witnesses = join_all(self.known_members().await.into_iter().map(|peer| self.witness(peer))).await;
-            let asked_at = clock.now().mono;
-            let arrival = Arrival::of(&witnesses, has_pins, asked_at < announced_by);
+            let Some(arrival) = self.ask_for_pinset(announced_by).await else { continue };
             if arrival == Arrival::Complete {
                 // What it has heard of must be here.
+                let asked_at = clock.now().mono;
                 while self.parts.consensus.behind() > clock.now().mono.saturating_sub(asked_at) {
                     self.arrival.send_replace(Arrival::Awaited);
                     sleep(clock, LOOK_EVERY).await;
                 }
-                let _next_start_asks_again = blocking(|| AWAITED.set(&*self.parts.store, None));
+                let was_awaited = self.awaited.lock().take().is_some();
+                let _next_start_asks_again = was_awaited.then(|| self.store_awaited());
             }
             if arrival == Arrival::Awaited && !std::mem::replace(&mut has_logged, true) {
                 tracing::info!(
@@ -110,43 +147,84 @@ impl MainCluster {
         }
     }
 
-    /// Some of the trusted peers, those with a connection first.
-    async fn known_members(&self) -> Vec<PeerId> {
-        let Parts { network, consensus, clock, rpc, .. } = &self.parts;
+    /// `None`: a member has named others that it waits for, and they must be asked too.
+    async fn ask_for_pinset(&self, announced_by: Duration) -> Option<Arrival> {
+        // Before the members are listed: a pin that one of them sends meanwhile is not that of a founder.
+        let has_pins = self.state.is_empty() == Ok(false);
+        self.connect_contacts().await;
+        let members = self.known_members();
+        let (witnesses, named): (Vec<_>, Vec<_>) =
+            join_all(members.iter().map(|peer| self.witness(*peer))).await.into_iter().unzip();
+        let is_early = self.parts.clock.now().mono < announced_by;
+        if self.awaited.lock().is_none() {
+            return Some(Arrival::after_restart(&witnesses, is_early));
+        }
+        if self.await_also(members.into_iter().chain(named.into_iter().flatten())) {
+            let _this_run_remembers = self.store_awaited();
+            return None;
+        }
+        Some(Arrival::of(&witnesses, has_pins, is_early))
+    }
+
+    async fn connect_contacts(&self) {
         let contacts = self.contacts.lock().clone();
-        let connect = |address| in_time(&**clock, ANSWER_MAX, network.connect(address));
+        let connect = |address| in_time(&*self.parts.clock, ANSWER_MAX, self.parts.network.connect(address));
         join_all(contacts.iter().take(ASKED_MAX).map(connect)).await;
+    }
+
+    /// Some of the trusted and the awaited peers, those with a connection first.
+    fn known_members(&self) -> Vec<PeerId> {
+        let Parts { network, consensus, rpc, .. } = &self.parts;
+        let contacts = self.contacts.lock().clone();
         let named = contacts.iter().filter_map(|address| match address.iter().last()? {
             Protocol::P2p(peer) => Some(peer),
             _ => None,
         });
         let mut seen = BTreeSet::from([rpc.me()]);
-        let all = network.connected().into_iter().chain(network.remembered()).chain(named);
-        all.filter(|peer| consensus.trusts(peer) && !consensus.has_left(peer) && seen.insert(*peer))
-            .take(ASKED_MAX)
-            .collect()
+        let trusted = network
+            .connected()
+            .into_iter()
+            .chain(network.remembered())
+            .chain(named)
+            .filter(|peer| consensus.trusts(peer));
+        let all = trusted.chain(self.awaited.lock().clone().into_iter().flatten());
+        all.filter(|peer| !consensus.has_left(peer) && seen.insert(*peer)).take(ASKED_MAX).collect()
     }
 
     async fn is_running(&self, peer: PeerId) -> bool {
         in_time(&*self.parts.clock, ANSWER_MAX, self.census.answers(&peer)).await == Some(true)
     }
 
-    async fn witness(&self, peer: PeerId) -> Witness {
+    /// Also returns the members that it waits for.
+    async fn witness(&self, peer: PeerId) -> (Witness, Vec<PeerId>) {
+        let clock = &*self.parts.clock;
         let rpc = self.parts.rpc.patient();
-        let asked = rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ());
-        let answer = in_time(&*self.parts.clock, ANSWER_MAX, asked).await;
+        let asked = rpc.call::<ClusterRpc::AwaitedMembers>(Target::Peer(peer), ());
+        let awaited = match in_time(clock, ANSWER_MAX, asked).await {
+            Some(Ok(awaited)) => Some(awaited),
+            Some(Err(error)) if error.is_unknown_call() => None,
+            Some(Err(_)) | None => return (Witness::Down, Vec::new()),
+        };
+        let answer = in_time(clock, ANSWER_MAX, rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ())).await;
         let has_heard = self.parts.consensus.has_heard_from(&peer);
-        match answer {
-            Some(Ok(report)) if report.digest == PinsetDigest::default() => Witness::New,
-            Some(Ok(report)) if !has_heard && self.state.digest() != Ok(report.digest) => Witness::Ahead,
-            Some(Ok(report)) if report.is_behind => Witness::New,
-            Some(Ok(_)) => Witness::Level,
+        let witness = match answer {
+            Some(Ok(report)) => {
+                let is_empty = report.digest == PinsetDigest::default();
+                // An earlier build does not say whether it waits.
+                let is_new = awaited.as_ref().map_or(is_empty, |awaited| !awaited.is_empty());
+                match is_empty || has_heard || self.state.digest() == Ok(report.digest) {
+                    false => Witness::Ahead,
+                    true if is_new => Witness::New,
+                    true => Witness::Level,
+                }
+            }
             Some(Err(error)) if error.is_unknown_call() && has_heard => Witness::Level,
             Some(Err(error)) if error.is_unknown_call() => {
                 self.witness_by_sample(peer).await.unwrap_or(Witness::Unknown)
             }
             Some(Err(_)) | None => Witness::Down,
-        }
+        };
+        (witness, awaited.unwrap_or_default())
     }
 
     /// The reference does not announce what another peer has just announced. It shows its pins only by their statuses, and

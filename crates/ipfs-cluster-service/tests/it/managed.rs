@@ -157,16 +157,17 @@ fn proc_new_peers_are_no_proof_for_each_other_while_the_member_with_the_pinset_i
     let mut member = places[0].start();
     member.ctl(&["pin", "add", "--no-status", &crate::pins::cid(0).to_string()]);
     assert!(member.stop().success());
-    let [one, _other] = [1, 2].map(|at| {
-        places[at].configure(&addresses, talkative);
-        places[at].start()
-    });
+    // Only the other one is told of the member, and only at its first start.
+    places[1..].iter().for_each(|place| place.configure(&[], talkative));
+    assert!(Peer::start_with(places[2].path(), &["--bootstrap", &addresses[0]]).stop().success());
+    let _other = places[2].start();
+    let one = Peer::start_with(places[1].path(), &["--bootstrap", &addresses[2]]);
     one.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]);
 
     assert!(one.ctl(&["ipfs", "gc", "--local"]).stdout.contains("the pinset is still being received"));
-    assert!(one.ctl(&["health"]).stdout.contains("began without pins"));
+    assert!(one.ctl(&["health"]).stdout.contains(&places[0].id));
 
-    let _member = member.again();
+    let _member = Peer::start_with(places[0].path(), &["--bootstrap", &addresses[1]]);
     crate::raft_cluster::has_all(&one, 2);
     assert_eq!(one.ctl(&["ipfs", "gc", "--local"]).code, 0);
 }

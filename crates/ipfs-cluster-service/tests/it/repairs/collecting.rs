@@ -4,10 +4,9 @@ use super::{Cluster, can_choose};
 use crate::crdt_cluster::until;
 use crate::embedded::get;
 use crate::metrics::{until_worker, worker};
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::Peer;
 use crate::state::state;
 use std::process::Command;
-use std::time::Instant;
 
 #[test]
 fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
@@ -27,7 +26,7 @@ fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
     let run = cluster.peer(1).ctl(&["ipfs", "gc", "--local"]);
     assert!(run.code != 0 && run.stdout.contains("start a member"), "{run:?}");
     assert_eq!(cluster.peer(1).ctl(&["ipfs", "gc"]).code, 1);
-    let answer = at_proxy(&cluster, 1, "repo/gc?stream-errors=true");
+    let answer = at_proxy(&cluster, 1, "30", "repo/gc?stream-errors=true");
     assert!(answer.contains("start a member"), "{answer}");
     // A new pin begins another pinset, which says nothing about the old content.
     cluster.ctl(1, &["pin", "add", "--no-status", "bafkqaaa"]);
@@ -111,9 +110,9 @@ fn proc_blocks_of_a_pin_that_lacks_copies_are_kept_at_any_peer() {
 }
 
 /// Sends a command to the proxy of a peer, and returns what has arrived after three seconds.
-fn at_proxy(cluster: &Cluster, at: usize, command: &str) -> String {
+fn at_proxy(cluster: &Cluster, at: usize, secs: &str, command: &str) -> String {
     let url = format!("http://{}/api/v0/{command}", cluster.proxy(at));
-    let answer = Command::new("curl").args(["-s", "-m", "3", "-X", "POST", &url]).output().expect("curl runs");
+    let answer = Command::new("curl").args(["-s", "-m", secs, "-X", "POST", &url]).output().expect("curl runs");
     String::from_utf8_lossy(&answer.stdout).into_owned()
 }
 
@@ -128,7 +127,7 @@ fn proc_updates_in_a_row_keep_the_last_version_that_arrived() {
     cluster.wait_until_pinned();
     let file = &cluster.files[0];
     for (from, to) in [(file.cid.as_str(), MISSING[0]), (MISSING[0], MISSING[1])] {
-        at_proxy(&cluster, 0, &format!("pin/update?arg={from}&arg={to}"));
+        at_proxy(&cluster, 0, "3", &format!("pin/update?arg={from}&arg={to}"));
         until(cluster.peer(0), &["pin", "ls"], |pins| pins.contains(to) && pins.lines().count() == 1);
     }
 
@@ -140,16 +139,21 @@ fn proc_updates_in_a_row_keep_the_last_version_that_arrived() {
 #[test]
 fn proc_a_collection_right_after_a_start_waits_for_the_changes_that_the_peer_has_missed() {
     let mut cluster = Cluster::empty("crdt", 2);
+    cluster.add(vec![0]);
     for _ in 0..3 {
+        cluster.add(vec![1]);
+        cluster.wait_until_pinned();
+        let cid = cluster.files.last().expect("added").cid.clone();
+        cluster.ctl(1, &["pin", "rm", "--no-status", &cid]);
+        until(cluster.peer(1), &["status", "--local"], |all| !all.contains(&cid));
+        until(cluster.peer(0), &["pin", "ls"], |all| !all.contains(&cid));
         cluster.stop(1);
-        cluster.add(vec![0]);
-        cluster.restart(1);
+        cluster.ctl(0, &["pin", "add", "--no-status", &cid]);
+        cluster.peers[1] = Some(Peer::start_until(cluster.folder(1), &[], "IPFS is ready"));
 
-        let begun = Instant::now();
-        while cluster.peer(1).last_said(|line| line.contains("the pinset is in sync")).is_none() {
-            assert!(begun.elapsed() < DEADLINE, "the peer does not catch up");
-            cluster.ctl(1, &["ipfs", "gc", "--local"]);
-        }
+        cluster.ctl(1, &["ipfs", "gc", "--local"]);
+
+        assert!(get(cluster.peer(1), &format!("/ipfs/{cid}")) == cluster.files.last().expect("added").content);
     }
 }
 
