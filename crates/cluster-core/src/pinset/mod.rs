@@ -128,7 +128,11 @@ fn check_change(pin: &Pin, existing: &Pin) -> Result<(), Refusal> {
             existing.kind.as_str()
         ));
     }
-    if existing.options.mode == PinMode::Recursive && pin.options.mode != PinMode::Recursive {
+    // The request of a root for its list is always direct. Only that of another owner can have made the pin recursive.
+    if existing.options.mode == PinMode::Recursive
+        && pin.options.mode != PinMode::Recursive
+        && pin.kind != PinType::ClusterDag
+    {
         return Err(Refusal::PinnedRecursively);
     }
     Ok(())

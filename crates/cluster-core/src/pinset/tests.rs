@@ -109,3 +109,13 @@ fn a_pin_above_the_size_limit_is_refused_also_as_an_update() {
     assert!(refusal.contains("have 524305 bytes, and the limit is 524288"), "{refusal}");
     assert_eq!(refused(large, None), refusal);
 }
+
+#[test]
+fn a_root_can_renew_its_list_although_another_owner_has_pinned_that_recursively() {
+    let cid = cluster_testkit::chance::numbered_cid;
+    let list = sharded::list(cid(0), cid(1), &PinOptions::default());
+    let combined =
+        Pin { max_depth: -1, options: PinOptions { mode: PinMode::Recursive, ..list.options.clone() }, ..list.clone() };
+
+    assert_eq!(check_change(&list, &combined), Ok(()));
+}
