@@ -6,11 +6,11 @@
 pub enum Witness {
     /// It does not answer.
     Down,
-    /// It answers, but does not say whether it has pins.
+    /// It answers, but does not show whether it has other pins.
     Unknown,
     /// It has pins of which this peer has not heard.
     Ahead,
-    /// It has nothing more, but may itself lack the pinset.
+    /// It has nothing more, but no pins, or may itself lack the pinset.
     New,
     /// It has the pinset, and this peer has heard of all of it.
     Level,
@@ -21,7 +21,7 @@ pub enum Witness {
 pub enum Arrival {
     /// It is on its way. The peer is not ready.
     Awaited,
-    /// A member that does not answer can have it. The peer is ready, since that can also be one that has yet to start.
+    /// A member can have more, and does not say. The peer is ready, since that can also be one that has yet to start.
     Unproven,
     /// There is neither a pin nor another member so far.
     Alone,
@@ -48,7 +48,11 @@ impl Arrival {
     /// For a peer that has had the pinset before. It waits only for the changes of members that run.
     #[must_use]
     pub fn after_restart(witnesses: &[Witness], is_early: bool) -> Self {
-        if is_early && witnesses.contains(&Witness::Ahead) { Self::Awaited } else { Self::Complete }
+        match is_early {
+            true if witnesses.contains(&Witness::Ahead) => Self::Awaited,
+            true if witnesses.contains(&Witness::Unknown) => Self::Unproven,
+            _ => Self::Complete,
+        }
     }
 
     /// Whether other members can have pins that the peer does not know.
@@ -84,7 +88,7 @@ mod tests {
             [true, false].map(|is_early| Arrival::after_restart(&[Level, Ahead], is_early)),
             [Awaited, Complete]
         );
-        assert_eq!(Arrival::after_restart(&[Down, Unknown], true), Complete);
+        assert_eq!([Down, Unknown].map(|witness| Arrival::after_restart(&[witness], true)), [Complete, Unproven]);
     }
 
     #[test]

@@ -41,7 +41,7 @@ const PAUSES: Backoff = Backoff::new(LOOK_EVERY, Duration::from_secs(3));
 /// The reference announces its pins at least so often.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(130);
 
-/// How many pins of a peer of the reference are looked up here.
+/// How many pins of a peer of the reference are looked up here. If it has more, only its announcement counts.
 const SAMPLE: usize = 1_000;
 
 /// Why a peer neither collects garbage nor ends a drain.
@@ -210,8 +210,7 @@ impl MainCluster {
         let witness = match answer {
             Some(Ok(report)) => {
                 let is_empty = report.digest == PinsetDigest::default();
-                // An earlier build does not say whether it waits.
-                let is_new = awaited.as_ref().map_or(is_empty, |awaited| !awaited.is_empty());
+                let is_new = is_empty || awaited.as_ref().is_some_and(|awaited| !awaited.is_empty());
                 match is_empty || has_heard || self.state.digest() == Ok(report.digest) {
                     false => Witness::Ahead,
                     true if is_new => Witness::New,
@@ -235,6 +234,7 @@ impl MainCluster {
         let sample: Vec<_> = in_time(&*self.parts.clock, ANSWER_MAX, cids.take(SAMPLE).try_collect()).await?.ok()?;
         Some(match blocking(|| sample.iter().all(|cid| self.state.contains(cid) == Ok(true))) {
             _ if sample.is_empty() => Witness::New,
+            true if sample.len() == SAMPLE => Witness::Unknown,
             true => Witness::Level,
             false => Witness::Ahead,
         })
