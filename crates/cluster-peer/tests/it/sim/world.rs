@@ -323,6 +323,8 @@ impl World {
         self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
         self.check_calls().map_err(|what| self.with_history(&what))?;
         if self.name.was_called() {
+            // Until the log was in sync, a lookup can have waited there with an outdated answer.
+            self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
             self.name.point_to_last(self.rules(), &self.peers);
             self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
         }
