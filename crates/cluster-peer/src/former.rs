@@ -2,7 +2,7 @@
 //! unpin everything before the pinset is back. A garbage collection that an operator asks for releases it later.
 //!
 //! ```text
-//! peer   "former"            → when the pinset was removed, as JSON
+//! peer   "former"            → when the pinset was removed, and after the times of its pins, as JSON
 //!        "former-witnesses"  → who can confirm that it is back, as JSON
 //!        "former-replaced"   → the new and old CIDs of its replacements, as JSON
 //!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
@@ -20,6 +20,7 @@ use cluster_types::{Cid, Pin, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::time::Duration;
 
 /// The rows from the first key to before the second outlive a cleanup.
 pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
@@ -55,7 +56,7 @@ pub(crate) struct Witnesses {
 }
 
 /// Call this before the index of the tracker and the members are removed. `now` is called if there is anything to
-/// remember, and must return a time after that of every earlier pin. An earlier time stays.
+/// remember. The time of an earlier call stays.
 ///
 /// # Errors
 /// When the store fails.
@@ -97,7 +98,12 @@ pub fn remember(
     witnesses.members.extend(stored_members(store)?.iter().map(ToString::to_string));
     witnesses.kept_since = witnesses.kept_since.max(latest);
     WITNESSES.set(store, Some(&witnesses))?;
-    if since(store)?.is_none() { SINCE.set(store, Some(&now())) } else { Ok(()) }
+    if since(store)?.is_some() {
+        return Ok(());
+    }
+    // The pins have the times of other clocks, which can be ahead.
+    let after_pins = last_pin.map(|last| last.saturating_add(Duration::from_secs(1)));
+    SINCE.set(store, Some(&now().max(after_pins.unwrap_or_default())))
 }
 
 pub(crate) fn replacements(store: &dyn Datastore) -> Result<BTreeSet<(Cid, Cid)>, StoreError> {
@@ -149,6 +155,17 @@ mod tests {
     use super::*;
     use cluster_datastore::MemoryStore;
     use cluster_types::{PeerId, PinOptions};
+
+    #[test]
+    fn the_pins_count_as_earlier_also_if_the_clock_is_behind() {
+        let store = MemoryStore::new();
+        let at = |secs| Timestamp::from_unix(secs, 0);
+        let pin = Pin { timestamp: at(600), ..Pin::new(Cid(Default::default()), PinOptions::default()) };
+
+        remember(&store, &mut [pin].into_iter(), &Replacements::default(), || at(10)).expect("written");
+
+        assert_eq!(since(&store), Ok(Some(at(601))));
+    }
 
     #[test]
     fn a_second_cleanup_adds_its_members_and_its_time_to_those_of_the_first() {

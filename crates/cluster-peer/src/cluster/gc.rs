@@ -233,7 +233,8 @@ impl MainCluster {
             return Ok(false);
         }
         let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
-        Ok(self.has_kept(lost_at)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
+        // This peer has kept nothing, unless by an import.
+        Ok(self.has_kept(Timestamp::ZERO)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
     }
 
     pub(super) fn has_kept(&self, before: Timestamp) -> Result<bool, ClusterError> {
