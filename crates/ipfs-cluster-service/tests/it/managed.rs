@@ -157,7 +157,7 @@ fn proc_new_peers_are_no_proof_for_each_other_while_the_member_with_the_pinset_i
     let mut member = places[0].start();
     member.ctl(&["pin", "add", "--no-status", &crate::pins::cid(0).to_string()]);
     assert!(member.stop().success());
-    // Only the other one is told of the member, and only at its first start.
+    // Only the other one has the member's address, and only at its first start.
     places[1..].iter().for_each(|place| place.configure(&[], talkative));
     assert!(Peer::start_with(places[2].path(), &["--bootstrap", &addresses[0]]).stop().success());
     let _other = places[2].start();
