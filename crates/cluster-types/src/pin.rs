@@ -56,6 +56,12 @@ impl PinType {
         self as u64
     }
 
+    /// Whether it is that of a shard, or of a list of shards.
+    #[must_use]
+    pub fn is_part(self) -> bool {
+        matches!(self, PinType::Shard | PinType::ClusterDag)
+    }
+
     /// The name of this type in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -231,7 +231,7 @@ impl Requests {
     pub fn lost_with_shards(&self) -> Option<String> {
         let whole = self.by_owner.iter().filter(|(_, request)| request.kind == PinType::Data);
         let owners: Vec<&str> = whole.map(|(owner, _)| owner.as_str()).collect();
-        let advice = "to have those, unpin it and pin it without shards";
+        let advice = "to have those, unpin the sharded content, and pin this CID without shards";
         (!owners.is_empty())
             .then(|| format!("it is pinned in shards, but without the requests of {owners:?} ({advice})"))
     }
@@ -241,7 +241,7 @@ impl Requests {
     #[must_use]
     pub fn first_owner(&self) -> Option<&Owner> {
         let rank = |(owner, pin): &(&Owner, &Pin)| {
-            (!is_part(pin.kind), **owner != Owner::SHARED, owner.is_followed(), pin.timestamp)
+            (!pin.kind.is_part(), **owner != Owner::SHARED, owner.is_followed(), pin.timestamp)
         };
         self.by_owner.iter().min_by_key(rank).map(|(owner, _)| owner)
     }
@@ -329,10 +329,6 @@ pub fn pin_part(stored: &[u8]) -> &[u8] {
     }
 }
 
-fn is_part(kind: PinType) -> bool {
-    matches!(kind, PinType::Shard | PinType::ClusterDag)
-}
-
 /// Raises a pin to what a request asks.
 fn satisfy(pin: &mut Pin, request: &Pin) {
     let (options, asked) = (&mut pin.options, &request.options);
@@ -342,7 +338,7 @@ fn satisfy(pin: &mut Pin, request: &Pin) {
     let is_permanent = options.expire_at.is_zero() || asked.expire_at.is_zero();
     options.expire_at = if is_permanent { Timestamp::ZERO } else { options.expire_at.max(asked.expire_at) };
     options.pin_update = options.pin_update.or(asked.pin_update);
-    if request.kind == pin.kind || is_part(pin.kind) && request.kind == PinType::Data {
+    if request.kind == pin.kind || pin.kind.is_part() && request.kind == PinType::Data {
         pin.max_depth = most(pin.max_depth, request.max_depth);
         options.mode = PinMode::from_max_depth(pin.max_depth);
     }

@@ -1,7 +1,6 @@
 //! The events that a change of one CID causes.
 
 use super::Entry;
-use crate::pinset::sharded::is_part;
 use cluster_types::event::EventKind;
 use cluster_types::{Owner, Pin, Requests};
 use std::collections::BTreeSet;
@@ -15,7 +14,7 @@ pub(crate) fn of_pin(sort_key: &[u8], stored: [Option<&[u8]>; 2], pins: [Option<
 /// changed gets its own.
 pub(crate) fn with_requests(of_pin: Option<Entry>, before: &Requests, after: &Requests) -> Vec<Entry> {
     // The owners of the parts of sharded content are no users.
-    if before.by_owner.values().chain(after.by_owner.values()).all(is_part) {
+    if before.by_owner.values().chain(after.by_owner.values()).all(|pin| pin.kind.is_part()) {
         return of_pin.into_iter().collect();
     }
     let owners: BTreeSet<&Owner> = before.by_owner.keys().chain(after.by_owner.keys()).collect();

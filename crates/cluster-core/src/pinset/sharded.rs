@@ -56,12 +56,6 @@ pub fn holder(owner: &Owner) -> Option<PeerId> {
     peer_id::parse(owner.as_str().strip_prefix(HOLD)?.split_once('/')?.0).ok()
 }
 
-/// Whether a pin is a shard, or a list of shards.
-#[must_use]
-pub fn is_part(pin: &Pin) -> bool {
-    matches!(pin.kind, PinType::Shard | PinType::ClusterDag)
-}
-
 /// The requests of a root for its parts, without sizes and allocations: the shards in their order, and then the list.
 pub fn parts(whole: Whole, shards: &[Cid], options: &PinOptions) -> impl Iterator<Item = Pin> {
     let pin = |(number, cid): (usize, &Cid)| shard(*cid, number, shards[..number].last().copied(), 0, options);

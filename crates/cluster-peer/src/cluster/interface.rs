@@ -77,7 +77,7 @@ impl Pins for MainCluster {
             let mut owners = choose(requests)?;
             // Roots can rely on the other requests for a part.
             owners.retain(|owner| {
-                sharded::holder(owner).is_some() || !requests.by_owner.get(owner).is_some_and(sharded::is_part)
+                sharded::holder(owner).is_some() || !requests.by_owner.get(owner).is_some_and(|pin| pin.kind.is_part())
             });
             Ok(owners)
         };

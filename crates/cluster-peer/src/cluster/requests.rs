@@ -55,7 +55,7 @@ impl MainCluster {
     pub(super) async fn log_request(&self, owner: &Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         match pin.kind {
             PinType::Data => {}
-            _ if sharded::is_part(&pin) && sharded::holder(owner).is_some() => {
+            _ if pin.kind.is_part() && sharded::holder(owner).is_some() => {
                 return Box::pin(self.hold_part(owner, pin)).await;
             }
             _ => return Box::pin(self.log_pin(pin)).await,

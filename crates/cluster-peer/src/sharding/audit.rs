@@ -69,7 +69,7 @@ impl Sharding {
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.try_next().await? {
             wholes.extend(page.iter().filter_map(Whole::of));
-            parts.extend(page.iter().filter(|pin| sharded::is_part(pin)).map(|pin| pin.cid));
+            parts.extend(page.iter().filter(|pin| pin.kind.is_part()).map(|pin| pin.cid));
             tokio::task::yield_now().await;
         }
         Ok((wholes, parts))
@@ -141,7 +141,7 @@ impl Sharding {
             }
             let holder = sharded::holder(owner);
             let is_held = holder.is_some_and(|peer| self.can_hold(peer, owner, voters));
-            if is_held || !sharded::is_part(request) || !findings.is_unclaimed(&part, owner) {
+            if is_held || !request.kind.is_part() || !findings.is_unclaimed(&part, owner) {
                 is_leftover = false;
             // A peer that this one has never heard of can be cut off, and still be uploading.
             } else if let Some(peer) = holder

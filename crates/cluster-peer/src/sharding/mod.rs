@@ -119,7 +119,7 @@ impl Sharding {
 
     /// Whether these requests are those of a part that nothing uses.
     pub(crate) async fn is_unused(&self, requests: &Requests) -> Result<bool, ClusterError> {
-        let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(sharded::is_part)) else {
+        let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(|pin| pin.kind.is_part())) else {
             return Ok(false);
         };
         let voters = self.roster.voters().await?;

@@ -60,7 +60,7 @@ impl MainCluster {
     /// Removes the shared requests of these parts, unless a root relies on them. Only parts that the reference or an
     /// earlier version has pinned have one. If this fails, they are reported as leftovers.
     pub(super) async fn release_shared(&self, mut parts: Vec<Cid>) {
-        let is_shared = |owner: &Owner, pin: &Pin| *owner == Owner::SHARED && sharded::is_part(pin);
+        let is_shared = |owner: &Owner, pin: &Pin| *owner == Owner::SHARED && pin.kind.is_part();
         let released = async {
             let has_shared = |requests: Requests| requests.by_owner.iter().any(|(owner, pin)| is_shared(owner, pin));
             blocking(|| parts.retain(|part| self.state.requests(part).is_ok_and(has_shared)));

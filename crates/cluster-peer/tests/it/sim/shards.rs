@@ -217,6 +217,21 @@ fn a_root_that_wins_a_conflict_replaces_no_copy_before_its_shards_have_theirs() 
 }
 
 #[test]
+fn a_pin_that_has_met_a_shard_can_be_removed_and_the_shard_stays() {
+    let world = Sharded::with(&[1]);
+    let shard = world.parts(1)[0];
+    let before = world.pins()[&shard].clone();
+    let everywhere = PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
+    world.edit(vec![Edit::Request(Owner::SHARED, Pin::new(shard, everywhere))]);
+
+    assert_eq!([world.unpin(shard), world.unpin(shard)], [true, false]);
+
+    let after = &world.pins()[&shard];
+    assert_eq!((after.kind, &after.options, after.allocations.len()), (PinType::Shard, &before.options, 2));
+    assert!(world.is_in_order());
+}
+
+#[test]
 fn a_minority_releases_no_parts() {
     let world = Sharded::with(&[1]);
     let count = world.pins().len();
