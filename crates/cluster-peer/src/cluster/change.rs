@@ -75,7 +75,8 @@ impl MainCluster {
         requests::check_size(&after).map_err(invalid)?;
         let (old, mut new) = before.pin().zip(after.pin()).ok_or(ClusterError::NotPinned)?;
         let copies = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
-        match new.kind {
+        // An owner's pin can have met a part in a conflict.
+        match if new.kind.is_part() && only.is_some() { labelled.kind } else { new.kind } {
             PinType::Data | PinType::Meta if copies(&new) == copies(&old) => {}
             PinType::Data => after.allocations = self.allocate(&new, Some(old.clone())).await?,
             PinType::Meta => self.check_copies(&new).await?,

@@ -212,13 +212,6 @@ impl MainCluster {
     pub(super) async fn decide_unpin(&self, requests: Requests) -> Result<Change<Pin>, ClusterError> {
         let pin = requests.pin().ok_or(ClusterError::NotPinned)?;
         if let Err(refusal) = pinset::check_unpin(&pin) {
-            // Another crdt peer can have taken pins of this CID before it knew it as a part. Only those go.
-            let (mut whole, mut parts) = (requests.clone(), requests.clone());
-            whole.by_owner.retain(|_, request| request.kind == PinType::Data);
-            parts.by_owner.retain(|_, request| request.kind != PinType::Data);
-            if let Some(whole) = whole.pin() {
-                return Ok(self.decide_rest(&requests, parts).await?.map(|()| whole));
-            }
             self.parts.consensus.wait_for_sync().await?;
             if !Box::pin(self.sharding.is_unused(&requests)).await? {
                 return Err(invalid(refusal));

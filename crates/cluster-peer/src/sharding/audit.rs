@@ -99,7 +99,7 @@ impl Sharding {
                 Some(own) => sharded::has_same_terms(own, &wanted),
                 None => {
                     findings.claimed.insert(wanted.cid);
-                    requests.contains_key(&Owner::SHARED)
+                    requests.get(&Owner::SHARED).is_some_and(|shared| shared.kind.is_part())
                 }
             };
             if !is_settled {

@@ -193,6 +193,16 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
     {
         pins[..=at].rotate_right(1);
     }
+    // A client's pin wins against a part, and keeps its blocks too. Only the part gets another request, from its root.
+    if let Some(at) = pins.iter().position(|pin| pin.kind == PinType::Data)
+        && pins.iter().any(|pin| pin.kind.is_part())
+    {
+        pins[..=at].rotate_right(1);
+        for part in pins.iter_mut().filter(|pin| pin.kind.is_part()) {
+            part.max_depth = if part.max_depth == 0 { 0 } else { -1 };
+            part.kind = PinType::Data;
+        }
+    }
     let owners = [Owner::SHARED].into_iter().chain((0..).map(|number: usize| Owner::from_text(number.to_string())));
     let mut requests = Requests::shared(pins[0].clone());
     requests.by_owner.extend(owners.zip(&pins).skip(1).map(|(owner, other)| (owner, other.clone())));

@@ -8,7 +8,7 @@ use cluster_core::crdt::set::Space;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_testkit::chance::numbered_cid;
 use cluster_types::follow::Followed;
-use cluster_types::{Edit, Owner, Pin, PinMode, Timestamp};
+use cluster_types::{Edit, Owner, Pin, PinMode, PinType, Timestamp};
 
 /// A version of pin 0. It expires at this second, unless that is 0.
 fn version(name: &str, end: i64, copies: u64) -> Pin {
@@ -75,19 +75,25 @@ fn a_sharded_root_wins_against_a_direct_pin() {
 }
 
 #[test]
-fn a_shard_stays_one_and_keeps_its_blocks_whoever_pins_its_cid_at_the_same_time() {
+fn a_shard_and_a_pin_of_its_cid_at_the_same_time_both_keep_their_blocks() {
     let whole = Whole { root: numbered_cid(1), list: numbered_cid(2) };
     let shard = sharded::shard(numbered_cid(0), 0, None, 9, &version("root", 0, 1).options);
-    for owner in [whole.owner(), Owner::SHARED] {
-        for (max_depth, combined) in [(0, shard.max_depth), (-1, -1)] {
+    let cases = [
+        (whole.owner(), 0, (PinType::Shard, 1)),
+        (whole.owner(), -1, (PinType::Shard, -1)),
+        (Owner::SHARED, 0, (PinType::Data, -1)),
+        (Owner::SHARED, -1, (PinType::Data, -1)),
+    ];
+    for (owner, max_depth, combined) in cases {
+        for (of_shard, of_pin) in [(1, 3), (3, 1)] {
             let (mut one, mut other) = pair(1);
-            one.edit([Edit::Request(owner.clone(), shard.clone())]);
-            (0..3).for_each(|_| other.edit([request(Pin { max_depth, ..version("plain", 0, 1) })]));
+            (0..of_shard).for_each(|_| one.edit([Edit::Request(owner.clone(), shard.clone())]));
+            (0..of_pin).for_each(|_| other.edit([request(Pin { max_depth, ..version("plain", 0, 1) })]));
 
             exchange(&mut one, &mut other);
 
             let form = |peer| shown(peer).map(|pin| (pin.kind, pin.max_depth));
-            assert_eq!([&one, &other].map(form), [Some((shard.kind, combined)); 2]);
+            assert_eq!([&one, &other].map(form), [Some(combined); 2]);
         }
     }
 }

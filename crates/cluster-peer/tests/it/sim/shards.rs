@@ -217,18 +217,16 @@ fn a_root_that_wins_a_conflict_replaces_no_copy_before_its_shards_have_theirs() 
 }
 
 #[test]
-fn a_pin_that_has_met_a_shard_can_be_removed_and_the_shard_stays() {
-    let world = Sharded::with(&[1]);
+fn a_pin_that_has_replaced_a_shard_of_an_earlier_version_is_no_leftover_and_outlives_the_root() {
+    let world = Sharded::with(&[1]).written_by_earlier_version();
     let shard = world.parts(1)[0];
-    let before = world.pins()[&shard].clone();
     let everywhere = PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
     world.edit(vec![Edit::Request(Owner::SHARED, Pin::new(shard, everywhere))]);
+    world.cluster.run(1_800);
 
-    assert_eq!([world.unpin(shard), world.unpin(shard)], [true, false]);
-
-    let after = &world.pins()[&shard];
-    assert_eq!((after.kind, &after.options, after.allocations.len()), (PinType::Shard, &before.options, 2));
-    assert!(world.is_in_order());
+    assert_eq!(world.pins()[&shard].kind, PinType::Shard);
+    assert_eq!([world.unpin(shard), world.unpin(root(1))], [false, true]);
+    assert_eq!(Vec::from_iter(world.pins().values().map(|pin| (pin.cid, pin.kind))), [(shard, PinType::Data)]);
 }
 
 #[test]
