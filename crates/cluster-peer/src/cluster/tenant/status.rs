@@ -8,11 +8,16 @@ use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, PinInfoShort, TrackerStatus};
 use futures::future::{join_all, ready};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The statuses that nearly all pins have.
+const SETTLED: TrackerStatus =
+    TrackerStatus(TrackerStatus::PINNED.0 | TrackerStatus::REMOTE.0 | TrackerStatus::SHARDED.0);
 
 impl TenantView {
     pub(super) fn unpinned(&self, cid: Cid, peer: PeerId) -> PinInfo {
@@ -21,13 +26,36 @@ impl TenantView {
         self.cluster.entry(&pin, peer, TrackerStatus::UNPINNED, now, "")
     }
 
-    /// For each pin, the statuses that pass the filter, if there are any. Each peer is asked once per page.
+    /// For each pin, the statuses that pass the filter, if there are any.
     pub(super) fn statuses(&self, filter: TrackerStatus, is_local: bool) -> PageStream<Vec<PinInfo>, ClusterError> {
         let this = self.clone();
-        let pages = Arc::new(self.clone()).pins().and_then(move |pins| this.clone().page(pins, filter, is_local));
+        let pages = if SETTLED.matches(filter) {
+            Arc::new(self.clone()).pins().and_then(move |pins| this.clone().page(pins, filter, is_local)).boxed()
+        } else {
+            self.unsettled(filter, is_local).and_then(move |page| ready(this.own_part(page))).boxed()
+        };
         pages.try_filter(|page| ready(!page.is_empty())).boxed()
     }
 
+    /// The pins of all owners with these statuses, which the peers find by their indexes.
+    fn unsettled(&self, filter: TrackerStatus, is_local: bool) -> PageStream<GlobalPinInfo, ClusterError> {
+        if !is_local {
+            return Arc::clone(&self.cluster).status_all(filter);
+        }
+        let pages = self.cluster.status_all_local(filter);
+        pages.map_ok(|page| page.into_iter().map(|info| merged([info])).collect()).boxed()
+    }
+
+    fn own_part(&self, page: Vec<GlobalPinInfo>) -> Result<Vec<Vec<PinInfo>>, ClusterError> {
+        let own = |status: GlobalPinInfo| {
+            let requests = self.cluster.state.requests(&status.cid?);
+            let own = requests.map(|requests| requests.of(&self.owner)).transpose()?;
+            Some(own.map(|own| status.peer_map.into_iter().map(|(peer, status)| of(&own, peer, status)).collect()))
+        };
+        Ok(blocking(|| page.into_iter().filter_map(own).collect::<Result<_, _>>())?)
+    }
+
+    /// Asks each peer once about these pins.
     async fn page(
         self,
         pins: Vec<Pin>,

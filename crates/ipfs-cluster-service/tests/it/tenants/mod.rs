@@ -6,6 +6,7 @@ mod dry_runs;
 mod quotas;
 mod revocation;
 mod routes;
+mod statuses;
 mod trash;
 
 use crate::crdt_cluster::can_choose;
