@@ -1,10 +1,11 @@
 //! The embedded node of a simulated peer. Its segments are real files; its index and pins are in the peer's simulated
 //! datastore, and its work runs on the scheduler.
 
+use super::disk::SimDisk;
 use bytes::Bytes;
 use cluster_component::ports::{Below, Block, LocalBlocks};
 use cluster_datastore::MemoryStore;
-use cluster_embedded::{Embedded, EmbeddedConfig, Parts};
+use cluster_embedded::{DiskConfig, Embedded, EmbeddedConfig, Parts};
 use cluster_testkit::Chance;
 use cluster_testkit::chance::xorshift;
 use cluster_types::Cid;
@@ -24,6 +25,8 @@ const RECORD_HEAD_BYTES: usize = 10;
 /// The folder of a node, and the node while its peer runs.
 pub(super) struct SimNode {
     folder: TempDir,
+    /// A further disk. It has more room than the folder, and so gets the blocks.
+    pub(super) disk: Option<SimDisk>,
     pub(super) running: Option<Arc<Embedded>>,
 }
 
@@ -38,10 +41,11 @@ pub(super) fn file(number: u8) -> Vec<Block> {
 }
 
 impl SimNode {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(has_disk: bool) -> Self {
         // In memory if possible, because syncs would take most of the time.
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder");
-        Self { folder, running: None }
+        let disk = has_disk.then(|| SimDisk::new(folder.path()));
+        Self { folder, disk, running: None }
     }
 
     pub(super) fn folder(&self) -> PathBuf {
@@ -50,8 +54,14 @@ impl SimNode {
 
     pub(super) fn open(&mut self, parts: Parts) -> Arc<Embedded> {
         // The free space must not depend on the real disk.
-        let config =
-            EmbeddedConfig { storage_max: "1MB".into(), storage_reserved: "0".into(), ..EmbeddedConfig::default() };
+        let listed =
+            |disk: &SimDisk| DiskConfig { path: disk.mount_point().display().to_string(), capacity: "2MB".into() };
+        let config = EmbeddedConfig {
+            storage_max: "1MB".into(),
+            storage_reserved: "0".into(),
+            disks: self.disk.iter().map(listed).collect(),
+            ..EmbeddedConfig::default()
+        };
         Arc::clone(
             self.running.insert(Arc::new(Embedded::open(config, parts).expect("the node opens after any fault"))),
         )
@@ -63,11 +73,12 @@ impl SimNode {
         Some(blocks.iter().all(|block| stored.get(&block.cid).as_ref() == Some(&block.data)))
     }
 
-    /// The files of the segments, the oldest first.
+    /// The files of the segments, the oldest first. Those of a disk that is away are among them.
     pub(super) fn segments(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(self.folder.path().join("segments")).expect("a folder");
+        let folders = self.disk.iter().map(SimDisk::place).chain([self.folder()]);
+        let entries = folders.flat_map(|folder| fs::read_dir(folder.join("segments")).expect("a folder"));
         let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
-        paths.sort();
+        paths.sort_by(|one, other| one.file_name().cmp(&other.file_name()));
         paths
     }
 

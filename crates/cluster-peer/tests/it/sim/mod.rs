@@ -11,6 +11,7 @@ mod clients;
 mod cluster;
 mod content;
 mod derived;
+mod disk;
 mod embedded;
 mod follow;
 mod gc;

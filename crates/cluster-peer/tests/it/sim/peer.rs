@@ -60,6 +60,8 @@ pub(super) struct Setup {
     pub(super) trims: bool,
     /// Whether the peer has an embedded node instead of a daemon.
     pub(super) embeds: bool,
+    /// Whether that node has a further disk.
+    pub(super) has_disk: bool,
     pub(super) factor_min: i32,
     pub(super) factor_max: i32,
     pub(super) repins: bool,
@@ -89,6 +91,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         batches: false,
         trims: false,
         embeds: false,
+        has_disk: false,
         factor_min,
         factor_max,
         repins: false,
@@ -196,7 +199,7 @@ impl Peer {
         Self {
             id: name_of(number),
             daemon,
-            node: setup.embeds.then(SimNode::new),
+            node: setup.embeds.then(|| SimNode::new(setup.has_disk)),
             clock,
             setup,
             store,

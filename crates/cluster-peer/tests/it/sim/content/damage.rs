@@ -1,11 +1,13 @@
-//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, daemons are wiped or full.
-//! The oracle reads the stored bytes, not the books of the peers. The cluster must never destroy the last good copy of
-//! a block. After a scrub, `ok` must mean that all content is readable at its minimum of copies, and that state must be
-//! reached.
+//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, disks vanish and return, also in
+//! an older state, and daemons are wiped, full or refuse. The oracle reads the stored bytes, not the books of the peers. The
+//! cluster must never destroy the last good copy of a block, and a peer whose disk is away must not say `ok`. After a scrub,
+//! `ok` must mean that all content is readable at its minimum of copies, and that state must be reached.
 
+use super::super::disk::SimDisk;
 use super::super::{Kind, check_seeds};
 use super::{HEALING_MAX, Item, World};
 use cluster_component::component::Reports as _;
+use cluster_component::errors::ConnectorError;
 use cluster_types::health::Condition;
 use cluster_types::{Cid, GoDuration};
 use std::collections::BTreeSet;
@@ -17,12 +19,16 @@ const SCRUB_INTERVAL_SECS: u32 = 240;
 /// A destroyed block never comes back, so the oracle can look rarely.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
+/// A node looks for its disks every ten seconds.
+const NOTICED_WITHIN: Duration = Duration::from_secs(11);
+
 impl World {
     /// `trusts_books`: a planted fault, see [`Setup`](super::Setup).
     fn for_damage(seed: u64, kind: Kind, trusts_books: bool) -> Self {
         Self::with(seed, kind, |setup| {
             setup.scrub_interval = GoDuration::from_secs(SCRUB_INTERVAL_SECS.into());
             (setup.embeds, setup.trusts_books) = (seed % 2 == 1, trusts_books);
+            setup.has_disk = seed % 4 == 3;
         })
     }
 
@@ -111,6 +117,42 @@ impl World {
         self.note(format!("at {number}, {what} ({cid})"));
     }
 
+    /// Takes content out of reach without destroying it, or gives it back.
+    fn withhold(&mut self) {
+        let number = self.chance.place(self.cluster.peers.len());
+        let peer = &mut self.cluster.peers[number];
+        let what = match peer.node.as_mut().map(|node| node.disk.as_mut()) {
+            Some(Some(disk)) => disk.befall(&self.chance, self.cluster.scheduler.now()),
+            None if self.chance.one_in(3) => {
+                let refusal = |item: &Item| (item.cid, ConnectorError::Forbidden("403".into()));
+                peer.daemon.world().uncheckable = self.items.iter().map(refusal).collect();
+                "its daemon refuses checks"
+            }
+            None => {
+                peer.daemon.world().uncheckable.clear();
+                "its daemon answers"
+            }
+            Some(None) => return,
+        };
+        self.note(format!("at {number}, {what}"));
+    }
+
+    fn says_ok(&self, number: usize) -> bool {
+        self.cluster.ask(number, |cluster| cluster.health()).is_ok_and(|health| health.status == Condition::Ok)
+    }
+
+    fn check_absent_disks(&self) -> Result<(), String> {
+        let is_away = |number: &usize| {
+            let disk = self.cluster.peers[*number].node.as_ref().and_then(|node| node.disk.as_ref());
+            disk.and_then(|disk| disk.away_since)
+                .is_some_and(|since| since + NOTICED_WITHIN < self.cluster.scheduler.now())
+        };
+        match self.running().into_iter().filter(is_away).find(|number| self.says_ok(*number)) {
+            Some(number) => Err(self.with_history(&format!("{number} says ok, but its disk is away"))),
+            None => Ok(()),
+        }
+    }
+
     /// Runs for a while, and checks that each block of the content that once had its copies is still somewhere.
     fn run_watched(&mut self, span: Duration) -> Result<(), String> {
         let until = self.cluster.scheduler.now() + span;
@@ -148,22 +190,24 @@ impl World {
         let pause_max_ms = [2_000, 6_000, 12_000, 25_000][self.chance.place(4)];
         for _ in 0..12 + self.chance.below(12) {
             self.run_watched(Duration::from_millis(500 + self.chance.below(pause_max_ms)))?;
+            self.check_absent_disks()?;
             self.harm();
+            self.withhold();
             self.befall();
             self.collect_garbage();
         }
         self.end_faults();
-        self.cluster.peers.iter().for_each(|peer| peer.daemon.world().unpinnable.clear());
+        for peer in &mut self.cluster.peers {
+            peer.daemon.world().unpinnable.clear();
+            peer.daemon.world().uncheckable.clear();
+            peer.node.iter_mut().flat_map(|node| &mut node.disk).for_each(SimDisk::mount);
+        }
         // A whole pass has begun and ended in this time.
         self.run_watched(Duration::from_secs(SCRUB_INTERVAL_SECS.into()) * 2)?;
         let until = self.cluster.scheduler.now() + HEALING_MAX;
         loop {
-            let is_ok = |number: &usize| {
-                let health = self.cluster.ask(*number, |cluster| cluster.health());
-                health.is_ok_and(|health| health.status == Condition::Ok)
-            };
             // Health comes first: a read makes a peer notice damage.
-            let says_ok = self.running().into_iter().find(is_ok);
+            let says_ok = self.running().into_iter().find(|number| self.says_ok(*number));
             match (self.unreadable(), says_ok) {
                 (None, _) => return Ok(()),
                 (Some(what), Some(number)) => return Err(self.with_history(&format!("{number} says ok, but {what}"))),
