@@ -14,8 +14,8 @@ use cluster_core::pinset::replaced::Replacements;
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
-use cluster_peer::former;
 use cluster_peer::state::replicastate::ReplicaState;
+use cluster_peer::{first_pinset, former};
 use cluster_raft::offline::Pinset;
 use cluster_types::account::HAS_USERS;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
@@ -260,6 +260,9 @@ impl Offline {
             return Err(OfflineError::Empty);
         }
         self.forget_pinset()?;
+        if self.raft.is_none() && !self.was_cleaned()? {
+            first_pinset::begin(&*self.store)?;
+        }
         former::note_import(&*self.store)?;
         let (mut done, all, sorted) = (0, checked.count, checked.is_sorted());
         let pins = checked.into_rows()?.inspect(|_| {
@@ -374,6 +377,14 @@ impl Offline {
     /// When the store cannot be read.
     pub fn was_cleaned(&self) -> Result<bool, OfflineError> {
         Ok(former::since(&*self.store)?.is_some())
+    }
+
+    /// Whether the peer began without pins, and has not got the pinset of the members that it knows.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn awaits_pinset(&self) -> Result<bool, OfflineError> {
+        Ok(first_pinset::awaited(&*self.store)?.is_some_and(|members| !members.is_empty()))
     }
 
     /// A damaged pinset can still be removed, because the user asked for it.

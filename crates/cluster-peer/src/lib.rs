@@ -20,6 +20,7 @@ pub mod census;
 pub mod cluster;
 mod drain;
 mod feed;
+pub mod first_pinset;
 mod follow;
 pub mod former;
 mod health;

@@ -105,7 +105,10 @@ impl Pins for MainCluster {
     }
 
     fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
-        self.list_entries()
+        match self.check_first_pinset() {
+            Ok(()) => self.list_entries(),
+            Err(error) => futures::stream::iter([Err(error)]).boxed(),
+        }
     }
 
     fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {

@@ -2,6 +2,7 @@
 //! has heard nothing, which does not mean that there is nothing to hear. So it asks the peers that it knows.
 
 use super::{MainCluster, Parts};
+use crate::first_pinset;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
@@ -10,7 +11,6 @@ use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, Rp
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
 use cluster_types::problem::{Problem, ProblemKind};
-use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId, PinsetDigest, TrackerStatus};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -19,11 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The IDs of the members that can have the pinset. It exists from a start without pins until the pinset is complete, so that
-/// neither a pin nor a restart with other addresses ends the wait.
-const AWAITED: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"pinset-awaited");
-
-/// The most members in that row.
+/// The most members that are awaited.
 const AWAITED_MAX: usize = 64;
 
 /// The most peers that are asked. A public cluster has thousands.
@@ -60,6 +56,12 @@ impl MainCluster {
         self.arrival.borrow().is_open() || self.parts.consensus.is_catching_up()
     }
 
+    /// Fails if the pins here can be any small part of the pinset, so that nothing can be said about all of it.
+    pub(super) fn check_first_pinset(&self) -> Result<(), ClusterError> {
+        let is_awaited = self.awaited.lock().is_some();
+        if is_awaited && self.lacks_pinset() { Err(ClusterError::NotReady(LACKS_PINSET)) } else { Ok(()) }
+    }
+
     /// Names the members that are down, if only they can have the pinset.
     pub(super) fn pinset_problem(&self) -> Option<Problem> {
         let awaited = self.awaited.lock().clone().filter(|_| *self.arrival.borrow() == Arrival::Unproven)?;
@@ -79,9 +81,9 @@ impl MainCluster {
             return Ok(());
         }
         self.arrival.send_replace(Arrival::Awaited);
-        let row = AWAITED.get(&*self.parts.store)?;
+        let row = first_pinset::awaited(&*self.parts.store)?;
         if row.is_some() || self.state.is_empty()? {
-            *self.awaited.lock() = Some(row.iter().flatten().filter_map(|id| id.parse().ok()).collect());
+            *self.awaited.lock() = Some(row.unwrap_or_default());
             self.await_also(self.known_members());
             self.store_awaited()?;
         }
@@ -102,8 +104,8 @@ impl MainCluster {
     }
 
     fn store_awaited(&self) -> Result<(), ClusterError> {
-        let row = self.awaited.lock().as_ref().map(|peers| peers.iter().map(PeerId::to_string).collect());
-        Ok(blocking(|| AWAITED.set(&*self.parts.store, row.as_ref()))?)
+        let row = self.awaited.lock().clone();
+        Ok(blocking(|| first_pinset::set_awaited(&*self.parts.store, row.as_ref()))?)
     }
 
     /// Returns when this peer can place pins at the members that run, and no pinset is known to be on its way.

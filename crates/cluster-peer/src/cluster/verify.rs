@@ -80,6 +80,7 @@ impl MainCluster {
 
     /// The members, and the absent peers to which pins are allocated.
     async fn all_holders(&self) -> Result<Orders, ClusterError> {
+        self.check_first_pinset()?;
         let mut peers = self.parts.consensus.peers().await?;
         peers.extend(self.state.placements()?.into_keys().flat_map(|placement| placement.peers));
         Ok(peers.into_iter().map(|peer| (peer, Vec::new())).collect())

@@ -41,7 +41,8 @@ fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure> {
     let state = Offline::open(&configuration, folder).doing(doing)?;
     let exported = state.export(&mut progress.watch(&mut out)).doing(doing);
     let exported = exported.and_then(|pins| {
-        if pins == 0 && has_content(file) && state.was_cleaned().doing(doing)? {
+        let can_lack_pins = pins == 0 && state.was_cleaned().doing(doing)? || state.awaits_pinset().doing(doing)?;
+        if can_lack_pins && has_content(file) {
             return Err(Failure::new(doing, NOT_REPLACED));
         }
         out.finish().doing(doing)
@@ -52,8 +53,8 @@ fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Why an empty export does not replace an earlier one.
-pub(super) const NOT_REPLACED: &str = "the peer has no pins, and may only lack its pinset: the file was not replaced (see \
+/// Why an export does not replace an earlier one.
+pub(super) const NOT_REPLACED: &str = "the peer may only lack its pinset: the file was not replaced (see \
                                        `ipfs-cluster-ctl health`, or remove the file first)";
 
 pub(super) fn has_content(file: Option<&Path>) -> bool {

@@ -166,8 +166,26 @@ fn proc_new_peers_are_no_proof_for_each_other_while_the_member_with_the_pinset_i
 
     assert!(one.ctl(&["ipfs", "gc", "--local"]).stdout.contains("the pinset is still being received"));
     assert!(one.ctl(&["health"]).stdout.contains(&places[0].id));
+    assert_ne!(one.ctl(&["verify", "--all"]).code, 0);
 
     let _member = Peer::start_with(places[0].path(), &["--bootstrap", &addresses[1]]);
     crate::raft_cluster::has_all(&one, 2);
     assert_eq!(one.ctl(&["ipfs", "gc", "--local"]).code, 0);
+}
+
+#[test]
+fn proc_an_import_into_a_new_folder_is_no_proof_while_the_member_with_the_pinset_is_down() {
+    let [member, new] = [0; 2].map(|_| Place::new(&[], "127.0.0.1"));
+    new.configure(&[], talkative);
+    assert!(crate::state::import(new.path(), crate::state::EXPORT).status.success());
+    let file = new.path().join("pins.json");
+    std::fs::write(&file, "the only good export").expect("written");
+    let path = file.to_str().expect("a path");
+    let mut peer = Peer::start_with(new.path(), &["--bootstrap", &member.address]);
+
+    assert!(peer.ctl(&["ipfs", "gc", "--local"]).stdout.contains("the pinset is still being received"));
+    assert!(!state(new.path(), &["export", "--running", "-f", path]).status.success());
+    assert!(peer.stop().success());
+    assert!(!state(new.path(), &["export", "-f", path]).status.success());
+    assert_eq!(std::fs::read_to_string(&file).expect("read"), "the only good export");
 }
