@@ -11,7 +11,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, TrackerStatus};
 use futures::future::join_all;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -30,6 +30,10 @@ pub(super) struct Merge {
     unreported: Option<RpcError>,
     /// The pinset, listed instead if no member can report the status of its pins.
     pinset: Option<PageStream<PinInfo, RpcError>>,
+    /// Whether the pins of a member that does not answer are listed. With a filter, no other member may list them.
+    lists_unanswered: bool,
+    /// The key of the last pin that was listed.
+    last: Vec<u8>,
 }
 
 impl Merge {
@@ -43,7 +47,16 @@ impl Merge {
         };
         let sources: Vec<Source> = streams.into_iter().map(source).collect();
         let members = sources.len();
-        Self { cluster, sources, members, failed: BTreeMap::new(), unreported: None, pinset: None }
+        Self {
+            cluster,
+            sources,
+            members,
+            failed: BTreeMap::new(),
+            unreported: None,
+            pinset: None,
+            lists_unanswered: false,
+            last: Vec::new(),
+        }
     }
 
     /// Adds lists that this peer has made for peers which are not asked.
@@ -52,15 +65,16 @@ impl Merge {
         self
     }
 
-    /// Lists the pinset, with the errors of all members, if no member can report any status: an empty list would mean
-    /// that nothing is pinned.
-    pub(super) fn or_pinset(self) -> Self {
+    /// For a list of statuses, in which silence must not look like a pin without an error. It lists the pinset, with the
+    /// errors of all members, if no member can report any status: an empty list would mean that nothing is pinned.
+    pub(super) fn of_statuses(self, filter: TrackerStatus) -> Self {
         let cluster = Arc::clone(&self.cluster);
         let (me, now) = (cluster.parts.rpc.me(), cluster.parts.clock.now().wall);
         let pins = Arc::clone(&cluster.state).list();
         let entry = move |pin: Pin| cluster.entry(&pin, me, TrackerStatus::CLUSTER_ERROR, now, "");
         let pages = pins.map(move |page| Ok(page?.into_iter().map(&entry).collect()));
-        Self { pinset: Some(pages.boxed()), ..self }
+        let lists_unanswered = filter.intersects(TrackerStatus::CLUSTER_ERROR);
+        Self { pinset: Some(pages.boxed()), lists_unanswered, ..self }
     }
 
     pub(super) async fn pages(mut self) -> PageStream<GlobalPinInfo, ClusterError> {
@@ -95,12 +109,16 @@ impl Merge {
     async fn page(&mut self) -> Vec<GlobalPinInfo> {
         let mut page = Vec::new();
         while page.len() < cluster_component::PAGE_MAX {
+            let sources = self.sources.len();
             for (peer, filled) in join_all(self.sources.iter_mut().map(Source::fill)).await {
                 if let Err(error) = filled
                     && error.kind != RpcErrorKind::Unauthorized
                 {
                     self.note_failure(peer, error);
                 }
+            }
+            if self.sources.len() > sources {
+                continue;
             }
             let key = self.sources.iter().filter_map(Source::key).min().map(<[u8]>::to_vec);
             // This is decided before the first pin: later, some members have reported what they could.
@@ -110,6 +128,7 @@ impl Merge {
                 (Some(key), None) => {
                     page.push(self.item(&key));
                     self.unreported = None;
+                    self.last = key;
                 }
                 (None, None) => break,
             }
@@ -123,6 +142,10 @@ impl Merge {
         if !matches!(error.kind, RpcErrorKind::Unreachable | RpcErrorKind::NotReady) {
             let text = format!("peer {peer} cannot list its pins: {error}");
             self.unreported = Some(RpcError::new(error.kind, text));
+        } else if self.lists_unanswered && !self.failed.contains_key(&peer) {
+            let last = self.last.clone();
+            let rest = move |page: Vec<PinInfo>| page.into_iter().filter(|info| info.cid.sort_key() > last).collect();
+            self.sources.push(Source::ordered(peer, self.cluster.held_by_missing(peer).map_ok(rest).boxed()));
         }
         self.failed.insert(peer, error);
     }

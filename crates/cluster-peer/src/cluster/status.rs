@@ -165,7 +165,7 @@ impl MainCluster {
     /// The status of all pins, merged from the streams of all members.
     pub(super) fn list_status(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
         let open = move |this: &Self, peer| this.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), filter);
-        self.merged(open, filter, Merge::or_pinset)
+        self.merged(open, filter, move |merge| merge.of_statuses(filter))
     }
 
     pub(super) fn list_recovered(self: Arc<Self>) -> PageStream<GlobalPinInfo, ClusterError> {
@@ -186,24 +186,25 @@ impl MainCluster {
         let placements = self.state.placements()?.into_keys();
         let mut absent: BTreeSet<PeerId> = placements.flat_map(|placement| placement.peers).collect();
         absent.retain(|peer| !asked.contains(peer));
-        let list = |peer: PeerId| {
-            let (this, now) = (Arc::clone(self), self.parts.clock.now().wall);
-            let entry = move |pin: Pin| {
-                let error = "the peer that should hold the pin is missing: start it, or remove it from the cluster";
-                this.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, error)
-            };
-            let pins = Arc::clone(&self.state).placed(Arc::new(move |placement| placement.peers.contains(&peer)));
-            let pages = pins.map(move |page| Ok(page?.into_iter().map(&entry).collect::<Vec<PinInfo>>()));
-            (peer, pages.boxed())
+        Ok(absent.into_iter().map(|peer| (peer, self.held_by_missing(peer))).collect())
+    }
+
+    /// The pins that are allocated to a peer, as errors.
+    pub(super) fn held_by_missing(self: &Arc<Self>, peer: PeerId) -> PageStream<PinInfo, RpcError> {
+        let (this, now) = (Arc::clone(self), self.parts.clock.now().wall);
+        let entry = move |pin: Pin| {
+            let error = "the peer that should hold the pin is missing: start it, or remove it from the cluster";
+            this.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, error)
         };
-        Ok(absent.into_iter().map(list).collect())
+        let pins = Arc::clone(&self.state).placed(Arc::new(move |placement| placement.peers.contains(&peer)));
+        pins.map(move |page| Ok(page?.into_iter().map(&entry).collect())).boxed()
     }
 
     fn merged(
         self: Arc<Self>,
         open: impl Fn(&Self, PeerId) -> PageStream<PinInfo, RpcError> + Send + 'static,
         filter: TrackerStatus,
-        prepare: fn(Merge) -> Merge,
+        prepare: impl FnOnce(Merge) -> Merge + Send + 'static,
     ) -> PageStream<GlobalPinInfo, ClusterError> {
         let merge = async move {
             let mut members = self.asked().await?;

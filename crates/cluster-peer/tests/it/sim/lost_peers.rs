@@ -245,3 +245,15 @@ fn the_direct_pin_of_a_holder_that_is_behind_confirms_no_whole_copy() {
     let own = cluster.ask(0, |c| async move { c.status_local(&cid(1)).await }).expect("a status").status;
     assert_eq!(CopyState::of(own.status, &own.error), CopyState::Kept);
 }
+
+#[test]
+fn the_pins_of_a_member_that_has_just_crashed_are_listed_as_errors() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    let [held, _] = [2, 1].map(|number| cluster.pin_at(0, number as u8, cluster.id(number)).cid);
+    cluster.run(5);
+    cluster.crash(2);
+
+    let failed = cluster.ask(0, |c| futures::TryStreamExt::try_concat(c.status_all(TrackerStatus::ERROR)));
+
+    assert_eq!(Vec::from_iter(failed.expect("a list").iter().map(|status| status.cid)), [Some(held)]);
+}
