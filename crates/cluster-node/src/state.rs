@@ -255,12 +255,13 @@ impl Offline {
                 _ => {}
             }
         }
+        let was_empty = self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true));
         // An export that failed leaves an empty file. It may have failed because this pinset cannot be read.
-        if checked.count == 0 && !self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true)) {
+        if checked.count == 0 && !was_empty {
             return Err(OfflineError::Empty);
         }
         self.forget_pinset()?;
-        if self.raft.is_none() && !self.was_cleaned()? {
+        if self.raft.is_none() && was_empty {
             first_pinset::begin(&*self.store)?;
         }
         former::note_import(&*self.store)?;

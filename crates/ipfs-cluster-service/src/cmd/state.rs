@@ -45,6 +45,9 @@ fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure> {
         if can_lack_pins && has_content(file) {
             return Err(Failure::new(doing, NOT_REPLACED));
         }
+        if can_lack_pins {
+            tracing::warn!("the peer may lack its pinset, so this export can be incomplete");
+        }
         out.finish().doing(doing)
     });
     progress.done();
