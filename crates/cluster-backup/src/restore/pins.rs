@@ -94,7 +94,9 @@ impl Restorer<'_> {
     /// Whether all of these parts are pinned, and a peer has each.
     async fn are_stored(&self, parts: &[Pin]) -> Result<bool> {
         for part in parts {
-            if !self.holders(&self.existing(part).await?, part).await?.1 {
+            let existing = self.existing(part).await?;
+            let is_covered = part.kind != PinType::Shard || existing.by_owner.values().any(sharded::covers_shard);
+            if !is_covered || !self.holders(&existing, part).await?.1 {
                 return Ok(false);
             }
         }

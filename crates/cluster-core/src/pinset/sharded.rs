@@ -56,6 +56,12 @@ pub fn holder(owner: &Owner) -> Option<PeerId> {
     peer_id::parse(owner.as_str().strip_prefix(HOLD)?.split_once('/')?.0).ok()
 }
 
+/// Whether a pin of the CID of a shard keeps the blocks of that shard. A client's direct pin does not.
+#[must_use]
+pub fn covers_shard(pin: &Pin) -> bool {
+    pin.max_depth != 0
+}
+
 /// The requests of a root for its parts, without sizes and allocations: the shards in their order, and then the list.
 pub fn parts(whole: Whole, shards: &[Cid], options: &PinOptions) -> impl Iterator<Item = Pin> {
     let pin = |(number, cid): (usize, &Cid)| shard(*cid, number, shards[..number].last().copied(), 0, options);

@@ -105,7 +105,7 @@ impl Sharding {
             if !is_settled {
                 findings.unsettled.entry(whole).or_default().insert(wanted.cid);
             }
-            if requests.is_empty() {
+            if !requests.values().any(|request| wanted.cid == whole.list || sharded::covers_shard(request)) {
                 findings.missing.entry(whole).or_default().push(wanted.cid);
             }
         }

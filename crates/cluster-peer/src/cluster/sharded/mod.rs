@@ -165,7 +165,7 @@ impl MainCluster {
         let mut pins = Vec::new();
         let mut missing = Vec::new();
         for shard in shards {
-            match blocking(|| self.state.get(&shard))? {
+            match blocking(|| self.state.get(&shard))?.filter(sharded::covers_shard) {
                 Some(pin) => pins.push(pin),
                 None => missing.push(shard),
             }

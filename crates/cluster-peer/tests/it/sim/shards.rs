@@ -6,7 +6,7 @@ use super::uploads::{SHARD_SIZES, Uploads, root};
 use cluster_component::component::{Copies as _, Pins as _, Reports as _};
 use cluster_component::ports::Clock as _;
 use cluster_types::integrity::CheckResult;
-use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinOptions, PinType, TrackerStatus};
+use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinMode, PinOptions, PinType, TrackerStatus};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -122,9 +122,14 @@ fn a_root_that_lacks_a_shard_is_damaged_until_that_is_pinned_again() {
 
     let collects = || world.cluster.ask(1, |c| async move { c.repo_gc_local().await }).is_ok();
 
-    world.edit(vec![Edit::Unpin(shard)]);
-    assert_eq!(state(), (TrackerStatus::PIN_ERROR, 1, [true; 2], Condition::Critical));
-    assert!(!collects());
+    let direct =
+        Pin { max_depth: 0, ..Pin::new(shard, PinOptions { mode: PinMode::Direct, ..super::cluster::copies(2) }) };
+    let allocations = world.pins()[&shard].allocations.clone();
+    for edit in [Edit::Unpin(shard), Edit::Request(Owner::SHARED, Pin { allocations, ..direct })] {
+        world.edit(vec![edit]);
+        assert!(!collects());
+        assert_eq!(state(), (TrackerStatus::PIN_ERROR, 1, [true; 2], Condition::Critical));
+    }
     world.cluster.run(90);
 
     assert_eq!(state(), (TrackerStatus::SHARDED, 0, [false; 2], Condition::Ok));
