@@ -66,7 +66,7 @@ impl Restorer<'_> {
             return Err(failure(format!("the list of its shards, {list}, is not in the backup")));
         };
         let mut parts: Vec<Pin> = sharded::parts(Whole { root: root.cid, list }, &shards, &root.options).collect();
-        if existing.is_some() && self.are_stored(&parts).await? {
+        if existing.is_some() && self.are_stored(list, &parts).await? {
             return Ok(Outcome::Unchanged);
         }
         let hold = self.rpc.call::<Cluster::HoldParts>(Target::Local, ()).await?;
@@ -92,10 +92,10 @@ impl Restorer<'_> {
     }
 
     /// Whether all of these parts are pinned, and a peer has each.
-    async fn are_stored(&self, parts: &[Pin]) -> Result<bool> {
+    async fn are_stored(&self, list: Cid, parts: &[Pin]) -> Result<bool> {
         for part in parts {
             let existing = self.existing(part).await?;
-            let is_covered = part.kind != PinType::Shard || existing.by_owner.values().any(sharded::covers_shard);
+            let is_covered = existing.by_owner.values().any(|pin| sharded::keeps_part(&list, pin));
             if !is_covered || !self.holders(&existing, part).await?.1 {
                 return Ok(false);
             }

@@ -56,10 +56,10 @@ pub fn holder(owner: &Owner) -> Option<PeerId> {
     peer_id::parse(owner.as_str().strip_prefix(HOLD)?.split_once('/')?.0).ok()
 }
 
-/// Whether a pin of the CID of a shard keeps the blocks of that shard. A client's direct pin does not.
+/// Whether a pin of this list, or of one of its shards, keeps the blocks of that part. A direct pin of a shard does not.
 #[must_use]
-pub fn covers_shard(pin: &Pin) -> bool {
-    pin.max_depth != 0
+pub fn keeps_part(list: &Cid, pin: &Pin) -> bool {
+    pin.cid == *list || pin.max_depth != 0
 }
 
 /// The requests of a root for its parts, without sizes and allocations: the shards in their order, and then the list.

@@ -105,7 +105,7 @@ impl Sharding {
             if !is_settled {
                 findings.unsettled.entry(whole).or_default().insert(wanted.cid);
             }
-            if !requests.values().any(|request| wanted.cid == whole.list || sharded::covers_shard(request)) {
+            if !requests.values().any(|request| sharded::keeps_part(&whole.list, request)) {
                 findings.missing.entry(whole).or_default().push(wanted.cid);
             }
         }

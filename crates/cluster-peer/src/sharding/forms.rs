@@ -7,7 +7,7 @@ use cluster_component::component::{IpfsConnector, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::sharded::{Whole, covers_shard};
+use cluster_core::pinset::sharded::{Whole, keeps_part};
 use cluster_types::{PeerId, Pin};
 
 /// How many shards are asked about at a time.
@@ -38,7 +38,9 @@ impl Forms<'_> {
         let Ok(shards) = shards_in(self.connector, self.clock, &whole.list).await else { return Ok(false) };
         for shards in shards.chunks(SHARDS_AT_ONCE) {
             let pins = blocking(|| shards.iter().map(|shard| self.state.get(shard)).collect::<Result<Option<_>, _>>())?;
-            let Some(pins) = pins.filter(|pins: &Vec<Pin>| pins.iter().all(covers_shard)) else { return Ok(false) };
+            let Some(pins) = pins.filter(|pins: &Vec<Pin>| pins.iter().all(|pin| keeps_part(&whole.list, pin))) else {
+                return Ok(false);
+            };
             if !self.are_confirmed(pins, &take).await {
                 return Ok(false);
             }

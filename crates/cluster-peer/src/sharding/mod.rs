@@ -143,7 +143,8 @@ impl Sharding {
         let findings = Arc::clone(&self.findings.lock());
         let damage = |(whole, parts): (&Whole, &Vec<Cid>)| {
             let root = self.root_of(*whole).ok()??;
-            let missing: Vec<&Cid> = parts.iter().filter(|part| self.state.contains(part) == Ok(false)).collect();
+            let lacks = |pin: Option<Pin>| !pin.is_some_and(|pin| sharded::keeps_part(&whole.list, &pin));
+            let missing: Vec<&Cid> = parts.iter().filter(|part| self.state.get(part).is_ok_and(lacks)).collect();
             let error = format!(
                 "the sharded content is damaged: it lacks the pins of {} of its parts, such as {}",
                 missing.len(),

@@ -165,7 +165,7 @@ impl MainCluster {
         let mut pins = Vec::new();
         let mut missing = Vec::new();
         for shard in shards {
-            match blocking(|| self.state.get(&shard))?.filter(sharded::covers_shard) {
+            match blocking(|| self.state.get(&shard))?.filter(|pin| sharded::keeps_part(list, pin)) {
                 Some(pin) => pins.push(pin),
                 None => missing.push(shard),
             }
