@@ -40,9 +40,11 @@ fn proc_unpinned_content_returns_to_its_peers_from_an_export() {
         0,
         &restore.step(1, "grep CID pins.json | ipfs-cluster-ctl pin add -f -").with("CID", &cluster.files[1].cid),
     );
-    cluster.run(0, &restore.step(1, "ipfs-cluster-ctl pin add -f pins.json"));
+    cluster.ctl(0, &["pin", "set", "--name", "changed-since", &cluster.files[1].cid]);
+    cluster.run(0, &restore.script(1, &[]));
     cluster.run(0, &restore.step(3, "ipfs-cluster-ctl recover"));
 
+    assert!(cluster.peer(0).ctl(&["pin", "ls"]).stdout.contains("changed-since"));
     cluster.read_everything();
 }
 
@@ -55,7 +57,7 @@ fn collected_content_returns_from_backups(consensus: &'static str) {
     backups.iter().for_each(|(at, _)| cluster.ctl(*at, &["ipfs", "gc", "--local"]));
     can_choose(cluster.peer(0), 3);
 
-    cluster.run(0, &restore.step(1, "ipfs-cluster-ctl pin add -f pins.json"));
+    cluster.run(0, &restore.script(1, &[]));
     backups.iter().for_each(|(at, backup)| restore_folder(&mut cluster, *at, backup));
     cluster.run(0, &restore.step(3, "ipfs-cluster-ctl recover"));
 

@@ -90,7 +90,7 @@ fn proc_sharded_content_returns_from_an_export_only_as_a_whole() {
 
     cluster.ctl(0, &["pin", "rm", &root]);
     assert_eq!((cluster.attempt(0, &matching("shard-pin")).code, pinset(&cluster)), (1, Vec::new()));
-    cluster.run(0, &restore.step(1, "ipfs-cluster-ctl pin add -f pins.json"));
+    cluster.run(0, &restore.script(1, &[]));
     assert_eq!(pinset(&cluster), before);
 
     cluster.ctl(0, &["pin", "rm", &root]);
