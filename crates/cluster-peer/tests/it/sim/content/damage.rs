@@ -147,7 +147,9 @@ impl World {
             disk.and_then(|disk| disk.away_since)
                 .is_some_and(|since| since + NOTICED_WITHIN < self.cluster.scheduler.now())
         };
-        match self.running().into_iter().filter(is_away).find(|number| self.says_ok(*number)) {
+        // A peer that has left runs a moment longer. Its disk is none of the cluster's.
+        let is_member = |number: &usize| self.cluster.members(*number).contains(&self.cluster.id(*number));
+        match self.running().into_iter().filter(is_away).filter(is_member).find(|number| self.says_ok(*number)) {
             Some(number) => Err(self.with_history(&format!("{number} says ok, but its disk is away"))),
             None => Ok(()),
         }
