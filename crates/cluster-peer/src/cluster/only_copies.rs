@@ -38,8 +38,8 @@ impl MainCluster {
     }
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
-    /// the versions that they replace. Also the uploads that their holders have not confirmed, and the copies of a pinset
-    /// that is not back. This reads the whole pinset.
+    /// the versions that they replace. Also the uploads that their holders have not confirmed, the shards that have lost
+    /// their pins, and the copies of a pinset that is not back. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
         const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
@@ -47,12 +47,19 @@ impl MainCluster {
             "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
         const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back: start \
                               all earlier members, or remove them";
+        const UNPINNED: &str = "they are shards that have lost their pins, and the cluster pins them again";
         if self.lacks_pinset() {
             return Err(ClusterError::NotReady(LACKS_PINSET));
         }
         let replacements = self.replacements()?;
         let mut waiting = Vec::new();
         self.former_copies().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, FORMER, cid));
+        // Before the pinset is read: a shard that is pinned again meanwhile is found there.
+        for part in self.sharding.audit().await?.missing.values().flatten() {
+            if self.parts.connector.has_block(part).await.unwrap_or(true) {
+                count_waiting(&mut waiting, UNPINNED, *part);
+            }
+        }
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.try_next().await? {
             let stored = self.stored_without_pin(&page, &replacements).await;

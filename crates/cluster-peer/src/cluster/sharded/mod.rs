@@ -143,8 +143,9 @@ impl MainCluster {
     /// Fails while sharded content lacks a copy. Shards that no root is known to use can then have its blocks: the same
     /// content can have been cut in another way.
     pub(super) async fn check_roots_have_copies(&self) -> Result<(), ClusterError> {
-        let needed = Vec::from_iter(self.sharding.audit().await?.needed.iter().copied());
-        let Some(lacking) = self.without_copy(needed).await?.into_iter().next() else { return Ok(()) };
+        let findings = self.sharding.audit().await?;
+        let without_copy = self.without_copy(findings.needed.iter().copied().collect()).await?;
+        let Some(lacking) = findings.missing.values().flatten().chain(&without_copy).next() else { return Ok(()) };
         Err(ClusterError::Invalid(format!(
             "unused shards can have the only blocks of sharded content, because no peer has a copy of {lacking}: start \
              its holders, add that content again with --shard, or unpin it"

@@ -3,10 +3,12 @@
 use super::cluster::Cluster;
 use super::peer::{Peer, setup};
 use super::uploads::{SHARD_SIZES, Uploads, root};
-use cluster_component::component::{Copies as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_component::ports::Clock as _;
 use cluster_types::integrity::CheckResult;
-use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinMode, PinOptions, PinType, TrackerStatus};
+use cluster_types::{
+    Cid, Condition, DrainOrder, DrainState, Edit, Owner, Pin, PinMode, PinOptions, PinType, TrackerStatus,
+};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,6 +136,23 @@ fn a_root_that_lacks_a_shard_is_damaged_until_that_is_pinned_again() {
 
     assert_eq!(state(), (TrackerStatus::SHARDED, 0, [false; 2], Condition::Ok));
     assert!(collects());
+}
+
+#[test]
+fn a_peer_is_not_drained_while_it_has_a_shard_that_has_lost_its_pin() {
+    let world = Sharded::with(&[1]);
+    let shard = world.pins()[&world.parts(1)[1]].clone();
+    let holder = (0..3).find(|number| shard.allocations.contains(&world.cluster.id(*number))).expect("a holder");
+    let drain = |order| world.cluster.ask(holder, move |c| async move { c.drain(order).await }).expect("an answer");
+
+    world.edit(vec![Edit::Unpin(shard.cid)]);
+    drain(Some(DrainOrder::Drain));
+    world.cluster.run(20);
+    assert_eq!(Vec::from_iter(drain(None).waiting.iter().map(|waiting| waiting.example)), [shard.cid]);
+
+    world.cluster.run(300);
+    assert_eq!(drain(None).state, DrainState::Drained);
+    assert!(world.is_in_order());
 }
 
 #[test]
