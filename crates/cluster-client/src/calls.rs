@@ -394,6 +394,15 @@ impl Client {
             .await
     }
 
+    /// As [`pin_list`](Self::pin_list), but a pin that exists only gets a longer life, more copies or a greater depth.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. A peer that cannot do this does not get the list.
+    pub async fn extend_pins(&self, list: Vec<u8>, options: &PinOptions) -> Result<Values<LineResult>, ClientError> {
+        let ask = Ask::post(format!("/pins?extend=true&{}", pin_query::options_to_query(options)));
+        self.list(Ask { body: list.into(), ..ask }.needing(Feature::Extend)).await
+    }
+
     /// Unpins each line of a list.
     ///
     /// # Errors

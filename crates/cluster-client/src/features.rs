@@ -14,6 +14,8 @@ pub(crate) enum Feature {
     Accounts,
     /// The parameter `dry-run` of `DELETE /pins`.
     DryRun,
+    /// The parameter `extend` of `POST /pins`.
+    Extend,
 }
 
 /// The URLs of the probes that have succeeded.
@@ -35,6 +37,7 @@ impl Client {
                 Feature::Accounts => (Method::GET, "/trash?limit=0", "", "users, owners, the trash or `pin set`"),
                 // Peers refuse an empty list. This one names no pin.
                 Feature::DryRun => (Method::DELETE, "/pins?dry-run=true", r#"{"cid":"-"}"#, "this dry run"),
+                Feature::Extend => (Method::POST, "/pins?extend=true", r#"{"cid":"-"}"#, "lists that only extend pins"),
             };
             let url = format!("{host}{prefix}{target}");
             if self.confirmed.lock().is_ok_and(|confirmed| confirmed.contains(&url)) {
@@ -49,6 +52,7 @@ impl Client {
                 }
                 (status, Feature::Accounts) => status == StatusCode::NO_CONTENT,
                 (_, Feature::DryRun) => is_dry_run(response.headers()),
+                (_, Feature::Extend) => response.headers().contains_key("x-extend"),
             };
             if !is_supported {
                 return Err(ClientError::Unsupported(format!(

@@ -99,13 +99,15 @@ pub enum Purpose {
     Verbatim,
     /// The same, unless its owner has a request that has not expired. That stays as it is.
     Missing,
+    /// The same, but that request gets at least the life, the copies and the depth of this one.
+    Extend,
 }
 
 impl Purpose {
     /// Whether the request keeps its timestamp and its `pin_update`.
     #[must_use]
     pub fn is_verbatim(self) -> bool {
-        matches!(self, Self::Verbatim | Self::Missing)
+        matches!(self, Self::Verbatim | Self::Missing | Self::Extend)
     }
 }
 

@@ -104,6 +104,12 @@ pub(super) mod pin {
         &text("unset-meta", "A key to remove from the metadata; can be repeated"),
     ];
 
+    pub(crate) const EXTEND: Parameter<Boolean> = flag(
+        "extend",
+        "Keep the options of existing pins, unless a line has a longer life, more copies or a greater depth",
+    );
+    pub(crate) const PIN_LIST: Group = &[&EXTEND];
+
     pub(crate) const UNPIN_LIST: Group = &[&dry_run("Only report what would be removed")];
 
     const fn factor(name: &'static str, description: &'static str) -> Parameter<Integer> {

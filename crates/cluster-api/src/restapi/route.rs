@@ -31,7 +31,7 @@ table::routes! {
     Changes: GET [Is("changes")] READ_OWN takes [feed::FOLLOW],
     Content: GET [Is("content"), Namespace, Rest] READ_OWN takes [DOWNLOAD],
     Ls: GET [Is("ls"), Namespace, Rest] READ_OWN,
-    PinList: POST [Is("pins")] PIN_OWN takes [pin::OPTIONS, pin::PIN],
+    PinList: POST [Is("pins")] PIN_OWN takes [pin::OPTIONS, pin::PIN, pin::PIN_LIST],
     UnpinList: DELETE [Is("pins")] PIN_OWN takes [pin::UNPIN_LIST],
     Verify: POST [Is("pins"), Any, Is("verify")] PIN,
     VerifyAll: POST [Is("health"), Is("verify")] ADMIN,

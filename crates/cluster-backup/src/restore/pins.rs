@@ -84,7 +84,7 @@ impl Restorer<'_> {
                 parts: Default::default(),
                 hold: Some(hold.owner.clone()),
                 uploader: None,
-                only_adds: true,
+                purpose: Purpose::Missing,
             };
             self.rpc.call::<Cluster::PinSharded>(Target::Local, order).await?;
         }

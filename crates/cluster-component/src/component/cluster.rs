@@ -11,7 +11,7 @@ use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::IndexProgress;
 use cluster_types::{
     Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
-    GlobalRepoGc, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, RepoGc, Timestamp,
+    GlobalRepoGc, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, Purpose, RepoGc, Timestamp,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,8 +79,8 @@ pub struct ShardedOrder {
     pub hold: Option<Owner>,
     /// Who has uploaded it. An upload extends the pin that the root has, and can cut it into other shards.
     pub uploader: Option<Owner>,
-    /// Whether a root that is pinned keeps its options.
-    pub only_adds: bool,
+    /// What becomes of the options of a root that is pinned.
+    pub purpose: Purpose,
 }
 
 /// The copies of content: where they go, and their checks and repairs.

@@ -1,7 +1,7 @@
 //! How a new request changes those that its CID has, and which edits record that.
 
 use super::{Refusal, refuse, sharded};
-use cluster_types::{Cid, Edit, Owner, Pin, PinMode, PinType, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Edit, Owner, Pin, PinMode, PinType, Purpose, Requests, StateEntry, Timestamp};
 use std::collections::BTreeSet;
 
 /// The most bytes of the requests for one CID, as a line of an export. Their stored form is smaller. Each change of
@@ -23,6 +23,18 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
     for (key, value) in earlier.metadata.iter().flatten() {
         options.metadata.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
     }
+}
+
+/// What becomes of an owner's request, if a new one for this purpose does not replace it.
+#[must_use]
+pub fn kept(mut own: Pin, new: &Pin, purpose: Purpose, now: Timestamp) -> Option<Pin> {
+    match purpose {
+        _ if own.is_expired(now) => return None,
+        Purpose::Missing => {}
+        Purpose::Extend => raise(&mut own, new),
+        _ => return None,
+    }
+    Some(own)
 }
 
 /// Gives a request at least the life, the copies and the depth of another one.

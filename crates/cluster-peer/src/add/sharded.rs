@@ -168,7 +168,7 @@ impl Shards {
             parts: Arc::clone(&parts),
             hold: Some(hold.owner.clone()),
             uploader,
-            only_adds: false,
+            purpose: cluster_types::Purpose::Upload,
         };
         // The reference and earlier versions unpin a shard with all its requests, so a hold can have been lost.
         for logged in self.rpc.call::<ClusterRpc::PinSharded>(Target::Local, order).await? {

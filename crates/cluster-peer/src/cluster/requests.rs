@@ -129,7 +129,7 @@ impl MainCluster {
         let names_copies = names_copies(&pin);
         let mut after = before.clone();
         follow::separate(&mut after);
-        let pin = match after.of(owner).filter(|own| purpose == Purpose::Missing && !own.is_expired(now)) {
+        let pin = match after.of(owner).and_then(|own| requests::kept(own, &pin, purpose, now)) {
             Some(own) => Pin { allocations: pin.allocations, ..own },
             None => pin,
         };

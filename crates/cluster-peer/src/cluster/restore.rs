@@ -20,8 +20,13 @@ impl MainCluster {
         let logged = match pin.kind {
             PinType::Meta if is_dry_run => self.pin_log.check_writable(),
             PinType::Meta => {
-                let order =
-                    ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None, only_adds: true };
+                let order = ShardedOrder {
+                    root: pin,
+                    parts: Arc::new(shards),
+                    hold: None,
+                    uploader: None,
+                    purpose: Purpose::Missing,
+                };
                 self.log_sharded(order).await.map(drop)
             }
             _ => self.restore_request(&mut restored.owner, pin, is_dry_run).await,

@@ -502,6 +502,10 @@ pub(crate) struct PinAdd {
     /// Pin a list: one CID a line, CSV with a header, or JSON lines; `-` is standard input
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["path", "wait"])]
     pub(crate) file: Option<PathBuf>,
+
+    /// With --file, never shorten the life of an existing pin, lower its copies, or change its name or metadata
+    #[arg(long, requires = "file", conflicts_with = "path")]
+    pub(crate) extend: bool,
 }
 
 #[derive(Debug, Args)]

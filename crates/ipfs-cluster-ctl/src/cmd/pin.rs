@@ -31,7 +31,12 @@ async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     // As in the reference: an unknown mode means the whole DAG.
     options.mode = if args.mode == "direct" { PinMode::Direct } else { PinMode::Recursive };
     if let Some(file) = &args.file {
-        return bulk::show(context, context.client.pin_list(bulk::read(file)?, &options).await?, bulk::ADDED).await;
+        let list = bulk::read(file)?;
+        let results = match args.extend {
+            true => context.client.extend_pins(list, &options).await?,
+            false => context.client.pin_list(list, &options).await?,
+        };
+        return bulk::show(context, results, bulk::ADDED).await;
     }
     let mut path = if args.follow { name_path(&args.path)? } else { path(&args.path)? };
     if args.follow {

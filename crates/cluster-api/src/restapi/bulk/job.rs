@@ -45,6 +45,8 @@ pub(super) enum Action {
 pub(super) struct Job {
     pub(super) rpc: Rpc,
     pub(super) action: Action,
+    /// How the lines with requests are set. If they only extend, the others do too.
+    pub(super) purpose: Purpose,
     pub(super) defaults: Defaults,
     pub(super) sharded: Outcomes,
 }
@@ -104,7 +106,12 @@ impl Job {
             return error.map_or(Ok(()), Err);
         }
         match requests {
-            Some(requests) => Box::pin(restore(&self.rpc, &pin, requests)).await,
+            Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
+            None if self.purpose == Purpose::Extend => {
+                let timestamp = if pin.timestamp.is_zero() { self.defaults.now } else { pin.timestamp };
+                let requests = Requests::shared(Pin { timestamp, ..pin.clone() });
+                Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await
+            }
             None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
         }
     }
@@ -125,11 +132,11 @@ impl Job {
 }
 
 /// Pins each root together with all its parts, wherever their lines are.
-pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
+pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>, purpose: Purpose) -> Outcomes {
     let (roots, parts): (Vec<Pin>, Vec<Pin>) = pins.into_iter().partition(|pin| pin.kind == PinType::Meta);
     let parts = &Arc::new(parts.into_iter().map(|pin| (pin.cid, pin)).collect());
     let restore = |root: Pin| async move {
-        let order = ShardedOrder { root, parts: Arc::clone(parts), hold: None, uploader: None, only_adds: false };
+        let order = ShardedOrder { root, parts: Arc::clone(parts), hold: None, uploader: None, purpose };
         (order.root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, order).await)
     };
     let mut restored = stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE);
@@ -142,13 +149,11 @@ pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
 }
 
 /// Sets the requests of an exported pin. They keep their times, and so their IDs.
-async fn restore(rpc: &Rpc, pin: &Pin, requests: Requests) -> Result<(), String> {
+async fn restore(rpc: &Rpc, pin: &Pin, requests: Requests, purpose: Purpose) -> Result<(), String> {
     for (owner, mut request) in requests.by_owner {
         request.options.user_allocations.clone_from(&pin.options.user_allocations);
         let request = Pin { timestamp: request.timestamp, ..Pin::new(pin.cid, request.options) };
-        rpc.call::<Cluster::Request>(Target::Local, (owner, request, Purpose::Verbatim))
-            .await
-            .map_err(|error| error.message)?;
+        rpc.call::<Cluster::Request>(Target::Local, (owner, request, purpose)).await.map_err(|error| error.message)?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ mod job;
 mod options;
 
 use super::answer::{self, Answer};
+use super::parameters::pin::EXTEND;
 use super::pin_list::{self, Content, Line, Notes};
 use super::query::{bad_request, first};
 use super::service::{ApiRequest, RestApi};
@@ -17,7 +18,7 @@ use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_http::server::{BodyError, Busy, LARGE_BYTES, RequestBody, Slots, UPLOAD_WAIT};
 use cluster_http::spool::Spool;
 use cluster_types::bulk::LineResult;
-use cluster_types::{Pin, pin_query};
+use cluster_types::{Pin, Purpose, pin_query};
 use futures::{FutureExt, StreamExt, stream};
 use http::header::WARNING;
 use http::{HeaderValue, Method, StatusCode};
@@ -78,6 +79,8 @@ async fn try_change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Re
     let action = action(&request);
     let now = api.clock.now().wall;
     pin_query::options_from_query(&request.query, now).map_err(|error| bad_request(error.to_string()))?;
+    let extends = EXTEND.read(&request.query).map_err(|error| bad_request(error.0))?;
+    let purpose = if extends { Purpose::Extend } else { Purpose::Verbatim };
     let mut list = receive(&api.lists, body).await?;
     let defaults = Defaults::new(&request.query, now);
     let surveyed = on_thread(move |wanted| {
@@ -85,13 +88,17 @@ async fn try_change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Re
         Ok((found, list, defaults))
     });
     let ((notes, sharded), list, defaults) = surveyed.await.map_err(|error| bad_request(error.to_string()))?;
-    let job = Job { rpc: api.rpc.clone(), action, defaults, sharded: job::restore_sharded(&api.rpc, sharded).await };
+    let sharded = job::restore_sharded(&api.rpc, sharded, purpose).await;
+    let job = Job { rpc: api.rpc.clone(), action, purpose, defaults, sharded };
     let mut response = answer::stream(carry_out(list, Arc::new(job)), request.takes_trailers, |result, out| {
         out.extend(answer::line(result))
     })
     .await;
     for warning in notes.warnings().iter().flat_map(|warning| HeaderValue::try_from(format!("299 - \"{warning}\""))) {
         response.headers_mut().append(WARNING, warning);
+    }
+    if extends {
+        response.headers_mut().insert("x-extend", HeaderValue::from_static("true"));
     }
     Ok(response)
 }

@@ -19,7 +19,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, requests};
 use cluster_types::{Cid, Owner, Pin, PinType, Requests, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A root that was decided, with what is left to do after it is logged.
 pub(super) struct Root {
@@ -44,11 +44,14 @@ impl MainCluster {
         if order.uploader.is_none() && existing.as_ref().is_some_and(|existing| existing.reference != Some(list)) {
             return Err(ClusterError::Invalid("this content is already pinned, as a whole or in other shards".into()));
         }
-        if let Some(root) = existing.as_ref().filter(|existing| order.only_adds || *existing == asked) {
+        let now = self.parts.clock.now().wall;
+        let kept = existing.clone().and_then(|root| requests::kept(root, asked, order.purpose, now));
+        let asked = kept.as_ref().unwrap_or(asked);
+        if let Some(root) = existing.as_ref().filter(|existing| *existing == asked) {
             return Ok(Change::none(self.checked_root(root.clone(), None).await?));
         }
         let mut pin = sharded::root(asked.cid, list, &asked.options);
-        pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), self.parts.clock.now().wall).await?;
+        pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
         if let Some((uploader, earlier)) = order.uploader.as_ref().zip(existing.as_ref()) {
             // A root has only the shared request. So an upload by a user cannot lower its copies.
             requests::extend(&mut pin, earlier, *uploader == Owner::SHARED && names_copies(asked));
@@ -140,12 +143,17 @@ impl MainCluster {
         }
     }
 
+    /// The parts that a root needs, and that have no pin or no copy.
+    pub(super) async fn parts_without_copy(&self) -> Result<BTreeSet<Cid>, ClusterError> {
+        let findings = self.sharding.audit().await?;
+        let without_copy = self.without_copy(findings.needed.iter().copied().collect()).await?;
+        Ok(findings.missing.values().flatten().copied().chain(without_copy).collect())
+    }
+
     /// Fails while sharded content lacks a copy. Shards that no root is known to use can then have its blocks: the same
     /// content can have been cut in another way.
     pub(super) async fn check_roots_have_copies(&self) -> Result<(), ClusterError> {
-        let findings = self.sharding.audit().await?;
-        let without_copy = self.without_copy(findings.needed.iter().copied().collect()).await?;
-        let Some(lacking) = findings.missing.values().flatten().chain(&without_copy).next() else { return Ok(()) };
+        let Some(lacking) = self.parts_without_copy().await?.pop_first() else { return Ok(()) };
         Err(ClusterError::Invalid(format!(
             "unused shards can have the only blocks of sharded content, because no peer has a copy of {lacking}: start \
              its holders, add that content again with --shard, or unpin it"

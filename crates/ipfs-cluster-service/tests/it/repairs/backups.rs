@@ -38,13 +38,16 @@ fn proc_unpinned_content_returns_to_its_peers_from_an_export() {
 
     cluster.run(
         0,
-        &restore.step(1, "grep CID pins.json | ipfs-cluster-ctl pin add -f -").with("CID", &cluster.files[1].cid),
+        &restore
+            .step(1, "grep CID pins.json | ipfs-cluster-ctl pin add --extend -f -")
+            .with("CID", &cluster.files[1].cid),
     );
-    cluster.ctl(0, &["pin", "set", "--name", "changed-since", &cluster.files[1].cid]);
-    cluster.run(0, &restore.script(1, &[]));
+    cluster.ctl(0, &["pin", "set", "--name", "changed-since", "--expire-in", "1h", &cluster.files[1].cid]);
+    cluster.run(0, &restore.step(1, "ipfs-cluster-ctl pin add --extend -f pins.json"));
     cluster.run(0, &restore.step(3, "ipfs-cluster-ctl recover"));
 
-    assert!(cluster.peer(0).ctl(&["pin", "ls"]).stdout.contains("changed-since"));
+    let pin = cluster.peer(0).ctl(&["pin", "ls", &cluster.files[1].cid]).stdout;
+    assert!(pin.contains("changed-since") && pin.contains("Exp: ∞"), "{pin}");
     cluster.read_everything();
 }
 
@@ -57,7 +60,7 @@ fn collected_content_returns_from_backups(consensus: &'static str) {
     backups.iter().for_each(|(at, _)| cluster.ctl(*at, &["ipfs", "gc", "--local"]));
     can_choose(cluster.peer(0), 3);
 
-    cluster.run(0, &restore.script(1, &[]));
+    cluster.run(0, &restore.step(1, "ipfs-cluster-ctl pin add --extend -f pins.json"));
     backups.iter().for_each(|(at, backup)| restore_folder(&mut cluster, *at, backup));
     cluster.run(0, &restore.step(3, "ipfs-cluster-ctl recover"));
 

@@ -83,15 +83,21 @@ fn proc_sharded_content_that_is_added_again_has_only_its_new_shards_and_copies()
 fn proc_sharded_content_returns_from_an_export_only_as_a_whole() {
     let (cluster, content) = (Cluster::empty("raft", 2), tree::bytes(5, 2_000_000));
     let restore = Procedure::of("operations/recovery.md", "Restoring pins after a mistaken unpin", 3);
-    let matching = |text: &str| restore.step(1, "grep CID pins.json | ipfs-cluster-ctl pin add -f -").with("CID", text);
+    let matching =
+        |text: &str| restore.step(1, "grep CID pins.json | ipfs-cluster-ctl pin add --extend -f -").with("CID", text);
     let root = add_sharded(&cluster, &content, &["--replication=1", "--allocations=peer1"]);
     let before = pinset(&cluster);
     cluster.export(0);
 
     cluster.ctl(0, &["pin", "rm", &root]);
     assert_eq!((cluster.attempt(0, &matching("shard-pin")).code, pinset(&cluster)), (1, Vec::new()));
-    cluster.run(0, &restore.script(1, &[]));
+    cluster.run(0, &restore.step(1, "ipfs-cluster-ctl pin add --extend -f pins.json"));
     assert_eq!(pinset(&cluster), before);
+
+    cluster.ctl(0, &["pin", "set", "--replication=2", "--expire-in=1h", &root]);
+    cluster.run(0, &matching(&root));
+    let pin = cluster.peer(0).ctl(&["pin", "ls", &root]).stdout;
+    assert!(pin.contains("2--2") && pin.contains("Exp: ∞"), "{pin}");
 
     cluster.ctl(0, &["pin", "rm", &root]);
     cluster.run(0, &matching(&root));
