@@ -38,6 +38,10 @@ const REST: u32 = 4;
 /// How many pins are asked about at once.
 const PINS_AT_ONCE: usize = 1_000;
 
+/// Why a peer stays although it has no pins left.
+const LACKING: &str = "they are shards without a copy, and this peer can have their blocks: wait until the cluster has pinned them \
+                       again, or unpin their root";
+
 /// The peers that are being replaced, and how far that is.
 pub(super) type Replaced = BTreeMap<PeerId, (DrainProgress, Pace)>;
 
@@ -120,6 +124,9 @@ impl MainCluster {
     /// Allocates the pins of a peer to others, too, and asks whether those have them. Returns what is left.
     async fn replace(&self, peer: PeerId, replaced: &BTreeSet<PeerId>) -> Result<Vec<Waiting>, ClusterError> {
         let mut waiting = Vec::new();
+        // It unpins the shards that a removed root shares with others, and does not say that it still has their blocks. This
+        // comes first, since they can be pinned at it again.
+        self.parts_without_copy().await?.into_iter().for_each(|part| count_waiting(&mut waiting, LACKING, part));
         let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
             let extended = self.planner.duplicate(replaced, page?, &mut waiting).await?;
