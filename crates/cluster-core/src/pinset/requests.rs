@@ -31,7 +31,13 @@ pub fn kept(mut own: Pin, new: &Pin, purpose: Purpose, now: Timestamp) -> Option
     match purpose {
         _ if own.is_expired(now) => return None,
         Purpose::Missing => {}
-        Purpose::Extend => raise(&mut own, new),
+        Purpose::Extend if own.kind == new.kind => {
+            let most = own.options.replication_factor_max.max(new.options.replication_factor_max);
+            raise(&mut own, new);
+            if !own.is_everywhere() {
+                own.options.replication_factor_max = most;
+            }
+        }
         _ => return None,
     }
     Some(own)

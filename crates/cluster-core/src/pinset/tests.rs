@@ -119,3 +119,21 @@ fn a_root_can_renew_its_list_although_another_owner_has_pinned_that_recursively(
 
     assert_eq!(check_change(&list, &combined), Ok(()));
 }
+
+#[test]
+fn an_extended_request_keeps_the_greater_of_each_factor_and_its_kind() {
+    let with = |(replication_factor_min, replication_factor_max)| {
+        let options = PinOptions { replication_factor_min, replication_factor_max, ..PinOptions::default() };
+        Pin::new(cluster_testkit::chance::numbered_cid(0), options)
+    };
+    let extended = |own, new| requests::kept(own, &with(new), cluster_types::Purpose::Extend, Timestamp::ZERO);
+
+    for (own, new, both) in [((1, 3), (2, 2), (2, 3)), ((2, 2), (1, 3), (2, 3)), ((1, 2), (0, 0), (1, 2))] {
+        assert_eq!(extended(with(own), new), Some(with(both)));
+    }
+    assert_eq!(
+        [extended(with((-1, -1)), (2, 2)), extended(with((2, 2)), (-1, -1))],
+        [0; 2].map(|_| Some(with((-1, -1))))
+    );
+    assert_eq!(extended(Pin { kind: PinType::Meta, ..with((1, 1)) }, (2, 2)), None);
+}

@@ -45,7 +45,7 @@ impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
         if pin.kind == PinType::Data && Followed::all(&pin.options).next().is_some() {
-            return Box::pin(self.log_listed_version(pin)).await;
+            return Box::pin(self.log_listed_version(pin, Purpose::Verbatim)).await;
         }
         self.note_replacement(&pin, Purpose::Pin).await?;
         let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), requests)).await?;
@@ -54,8 +54,8 @@ impl MainCluster {
 
     /// A list of pins has the versions of followed names without their owners. Each name gets its own request, as from
     /// an export, and the shared one changes only if the list says that there was one.
-    async fn log_listed_version(&self, pin: Pin) -> Result<Pin, ClusterError> {
-        let cid = pin.cid;
+    pub(super) async fn log_listed_version(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        let (cid, listed_at) = (pin.cid, pin.timestamp);
         // The listed time is then that of another owner. A version without one replaces no other.
         let is_shared = pin.options.metadata.iter().any(|all| all.contains_key(KEY_PINNED_BEFORE));
         let timestamp = if is_shared { Timestamp::ZERO } else { pin.timestamp };
@@ -63,7 +63,10 @@ impl MainCluster {
         follow::separate(&mut listed);
         for (owner, request) in listed.by_owner {
             match owner.is_followed() {
-                true => self.log_request(&owner, request, Purpose::Verbatim).await?,
+                true => self.log_request(&owner, request, purpose).await?,
+                false if purpose == Purpose::Extend => {
+                    self.log_request(&owner, Pin { timestamp: listed_at, ..request }, purpose).await?
+                }
                 false => Box::pin(self.log_pin(request)).await?,
             };
         }

@@ -10,6 +10,7 @@ use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{follow, requests};
+use cluster_types::follow::Followed;
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -59,6 +60,9 @@ impl MainCluster {
                 return Box::pin(self.hold_part(owner, pin)).await;
             }
             _ => return Box::pin(self.log_pin(pin)).await,
+        }
+        if purpose == Purpose::Extend && *owner == Owner::SHARED && Followed::all(&pin.options).next().is_some() {
+            return Box::pin(self.log_listed_version(pin, purpose)).await;
         }
         if purpose.is_verbatim() {
             let restoring = Box::pin(self.plan_restoring(owner, pin, purpose, Source::Outside)).await?;

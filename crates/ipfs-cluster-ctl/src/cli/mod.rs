@@ -503,7 +503,7 @@ pub(crate) struct PinAdd {
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["path", "wait"])]
     pub(crate) file: Option<PathBuf>,
 
-    /// With --file, never shorten the life of an existing pin, lower its copies, or change its name or metadata
+    /// With --file, keep existing requests, and only give them a longer life, more copies or a greater depth
     #[arg(long, requires = "file", conflicts_with = "path")]
     pub(crate) extend: bool,
 }

@@ -758,3 +758,19 @@ fn the_direct_pin_of_a_holder_that_is_behind_is_no_copy_of_a_version() {
 
     assert_eq!(pinned(&cluster), [1, 2]);
 }
+
+#[test]
+fn a_list_that_extends_a_version_extends_the_request_of_its_name() {
+    let cluster = following();
+    let listed = cluster.stored(0, 1).expect("pinned");
+    let mut change = PinChange::default();
+    change.expire_at = Some(in_a_minute(&cluster));
+    cluster.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+
+    let extend = cluster_types::Purpose::Extend;
+    cluster.ask(0, |c| async move { c.request(Owner::SHARED, listed, extend).await }).expect("extended");
+
+    let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read").by_owner;
+    let lives = Vec::from_iter(requests.into_iter().map(|(owner, pin)| (owner, pin.options.expire_at)));
+    assert_eq!(lives, [(Owner::followed(PATH), Timestamp::ZERO)]);
+}
