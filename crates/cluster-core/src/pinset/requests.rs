@@ -25,6 +25,14 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
     }
 }
 
+/// The request that an extension by this owner begins with. The shared one takes over those of uploads, as in a `pin add`.
+#[must_use]
+pub fn to_extend(requests: &Requests, owner: &Owner, now: Timestamp) -> Option<Pin> {
+    let mut living = requests.clone();
+    living.by_owner.retain(|other, request| (other == owner || other.is_replaceable()) && !request.is_expired(now));
+    living.of(owner).or_else(|| living.pin().filter(|_| *owner == Owner::SHARED))
+}
+
 /// What becomes of an owner's request, if a new one for this purpose does not replace it.
 #[must_use]
 pub fn kept(mut own: Pin, new: &Pin, purpose: Purpose, now: Timestamp) -> Option<Pin> {

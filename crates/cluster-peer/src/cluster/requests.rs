@@ -133,7 +133,11 @@ impl MainCluster {
         let names_copies = names_copies(&pin);
         let mut after = before.clone();
         follow::separate(&mut after);
-        let pin = match after.of(owner).and_then(|own| requests::kept(own, &pin, purpose, now)) {
+        let own = match purpose {
+            Purpose::Extend => requests::to_extend(&after, owner, now),
+            _ => after.of(owner),
+        };
+        let pin = match own.and_then(|own| requests::kept(own, &pin, purpose, now)) {
             Some(own) => Pin { allocations: pin.allocations, ..own },
             None => pin,
         };

@@ -249,7 +249,7 @@ fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Actio
     };
     let copies = [Copies::Between(1, 1), Copies::Between(2, 3)].get(chance.place(8)).copied();
     let options = Options { life, copies, labels: label };
-    match chance.below(if shards { 20 } else { 25 }) {
+    match chance.below(if shards { 20 } else { 27 }) {
         0..11 if shards => Action::Upload(SHARED, options),
         2..8 if peer.node.is_some() => Action::Upload(SHARED, options),
         0..4 => Action::Pin(options),
@@ -258,6 +258,7 @@ fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Actio
         10 => Action::UserUnpin,
         11..16 => Action::Set(options),
         20..22 => Action::Relabel([SHARED, USER][chance.place(2)], label),
+        25.. => Action::Extend(options),
         22.. => Action::MoveAway([SHARED, SHARED, USER][chance.place(3)], None),
         // A raft peer answers reads from what it has applied, which can be little after a restart.
         16 if peer.setup.raft.is_none() => Action::Read,
@@ -289,6 +290,7 @@ async fn carry_out(
     let tenant = Arc::clone(&cluster).tenant(Owner::user(TENANT));
     match order.action {
         Action::Pin(options) => drop(cluster.pin(pin_with(cid, options)).await?),
+        Action::Extend(options) => drop(cluster.request(Owner::SHARED, pin_with(cid, options), Purpose::Extend).await?),
         Action::Upload(owner, options) => match adder {
             Some(adder) => {
                 let options = PinOptions { shard_size: order.shard_size, ..pin_with(cid, options).options };

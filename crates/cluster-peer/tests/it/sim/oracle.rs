@@ -64,6 +64,8 @@ pub(super) struct Options {
 pub(super) enum Action {
     /// `pin add`.
     Pin(Options),
+    /// `pin add --extend`.
+    Extend(Options),
     /// `add`, for this owner.
     Upload(usize, Options),
     /// `pin restore`, for this owner.
@@ -124,9 +126,11 @@ pub(super) fn owes_content(calls: &[Call]) -> bool {
     let is_short = |options: Options| matches!(options.life, Some(Life::Short(_)));
     let is_safe_from = |upload: &Call, call: &Call| match call.action {
         _ if matches!(call.answer, Some((_, Answer::Refused))) => true,
-        Action::Pin(options) | Action::Upload(_, options) | Action::UserPin(options) | Action::Set(options) => {
-            !is_short(options)
-        }
+        Action::Pin(options)
+        | Action::Extend(options)
+        | Action::Upload(_, options)
+        | Action::UserPin(options)
+        | Action::Set(options) => !is_short(options),
         Action::MoveHere(_, request) => !request.is_some_and(|request| matches!(request.life, Life::Short(_))),
         Action::Unpin | Action::MoveAway(SHARED, _) => call.answer.is_some_and(|(moment, _)| moment < upload.begun),
         Action::Restore(..) | Action::Relabel(..) | Action::MoveAway(..) | Action::UserUnpin | Action::Read => true,
@@ -286,6 +290,14 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
             writes[UPLOADER] = before[UPLOADER].map(|_| None);
             let user = before[USER].map(|user| changed(user, Options { copies: options.copies, ..Options::default() }));
             writes[USER] = user.filter(|_| user != before[USER]).map(Some);
+        }
+        Action::Extend(options) => {
+            let extended = |earlier: Request| Request {
+                life: earlier.life.max(new(options).life),
+                copies: options.copies.map_or(earlier.copies, |copies| copies.and(earlier.copies)),
+                ..earlier
+            };
+            writes[SHARED] = Some(Some(before[SHARED].or(before[UPLOADER]).map_or(new(options), extended)));
         }
         Action::Upload(owner, options) => {
             let asked = new(options);
