@@ -161,6 +161,7 @@ impl MainCluster {
                     }
                     PinsetChange::Resync => {
                         self.overlaps.lock().doubt();
+                        self.sharding.note_missed();
                         self.followed.set_complete(false);
                         read_next = read_next.min(now() + READ_AFTER_MISSED);
                     }

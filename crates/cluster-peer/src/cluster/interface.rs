@@ -124,11 +124,11 @@ impl Pins for MainCluster {
     }
 
     async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
-        Ok(self.with_damage(self.ask_about::<TrackerRpc::Status>(cid).await?))
+        Ok(self.with_damage(self.ask_about::<TrackerRpc::Status>(cid).await?).await)
     }
 
     async fn status_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError> {
-        Ok(self.with_damage(self.parts.tracker.status(cid).await))
+        Ok(self.with_damage(self.parts.tracker.status(cid).await).await)
     }
 
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
@@ -144,7 +144,7 @@ impl Pins for MainCluster {
     }
 
     async fn recover(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
-        Ok(self.with_damage(self.ask_about::<TrackerRpc::Recover>(cid).await?))
+        Ok(self.with_damage(self.ask_about::<TrackerRpc::Recover>(cid).await?).await)
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, ClusterError> {

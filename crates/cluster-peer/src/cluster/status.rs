@@ -124,27 +124,23 @@ impl MainCluster {
 
     /// The status of a pin at another peer, if that peer is not asked or does not answer.
     pub(super) fn entry(&self, pin: &Pin, peer: PeerId, status: TrackerStatus, now: Timestamp, error: &str) -> PinInfo {
+        with_status(pin, peer, PinInfoShort { error: error.to_owned(), ..self.status_at(peer, status, now) })
+    }
+
+    /// The part of an [entry](Self::entry) that is the same for all pins.
+    pub(super) fn status_at(&self, peer: PeerId, status: TrackerStatus, now: Timestamp) -> PinInfoShort {
         let daemon = self.daemon_of(&peer);
-        PinInfo {
-            cid: pin.cid,
-            name: pin.options.name.clone(),
-            peer,
-            allocations: Some(pin.allocations.clone()),
-            origins: pin.options.origins.clone(),
-            created: pin.timestamp,
-            metadata: pin.options.metadata.clone(),
-            status: PinInfoShort {
-                peername: self.roster.name_of(&peer).into(),
-                ipfs_peer_id: daemon.id,
-                ipfs_peer_addresses: daemon.addresses.into(),
-                status,
-                timestamp: now,
-                error: error.to_owned(),
-                attempt_count: 0,
-                priority_pin: false,
-                progress: None,
-                retry_at: None,
-            },
+        PinInfoShort {
+            peername: self.roster.name_of(&peer).into(),
+            ipfs_peer_id: daemon.id,
+            ipfs_peer_addresses: daemon.addresses.into(),
+            status,
+            timestamp: now,
+            error: String::new(),
+            attempt_count: 0,
+            priority_pin: false,
+            progress: None,
+            retry_at: None,
         }
     }
 
@@ -226,4 +222,17 @@ impl MainCluster {
 fn is_remote_by_earlier_pin(info: &PinInfo, pin: &Pin) -> bool {
     let has_others = info.allocations.as_ref().is_some_and(|theirs| *theirs != pin.allocations);
     info.status.status == TrackerStatus::REMOTE && has_others && info.created <= pin.timestamp
+}
+
+pub(super) fn with_status(pin: &Pin, peer: PeerId, status: PinInfoShort) -> PinInfo {
+    PinInfo {
+        cid: pin.cid,
+        name: pin.options.name.clone(),
+        peer,
+        allocations: Some(pin.allocations.clone()),
+        origins: pin.options.origins.clone(),
+        created: pin.timestamp,
+        metadata: pin.options.metadata.clone(),
+        status,
+    }
 }

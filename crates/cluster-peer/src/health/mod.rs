@@ -92,7 +92,8 @@ impl Health {
 
     pub(crate) async fn report(&self) -> Result<Diagnosis, ClusterError> {
         let (present, facts) = (self.roster.present().await?, self.roster.facts().await?);
-        let (peers, evidence) = futures::join!(self.member_healths(&present), self.evidence(&facts));
+        let (peers, evidence, of_shards) =
+            futures::join!(self.member_healths(&present), self.evidence(&facts), self.sharding.problems());
         let (peers, uncompared) = peers?;
         let copies = self.examine_copies(&facts).await?;
         let mut health = ClusterHealth {
@@ -109,7 +110,7 @@ impl Health {
         let problems = [
             self.member_problems(&health.peers, &uncompared, &facts).await?,
             self.pin_problems(&copies, &facts)?,
-            self.sharding.problems(),
+            of_shards,
             evidence,
         ];
         Ok(Diagnosis::new(health, problems.concat()))

@@ -32,6 +32,8 @@ pub(crate) struct Findings {
     pub(crate) leftovers: Vec<Cid>,
     /// Whether a list could not be read.
     pub(crate) is_partial: bool,
+    /// How many changes had been noted when the audit began.
+    pub(super) changes: u64,
 }
 
 impl Findings {

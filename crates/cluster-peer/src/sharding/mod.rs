@@ -28,6 +28,9 @@ use tokio::sync::Notify;
 /// How long the daemon can search for the list of the shards. Every peer should have it.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
+/// How long a report waits for an audit that is due.
+const AUDITED_WITHIN: Duration = Duration::from_secs(5);
+
 /// The codec of the CIDs of parts.
 const DAG_CBOR: u64 = 0x71;
 
@@ -41,6 +44,8 @@ pub(crate) struct Sharding {
     holds: Holds,
     /// Notified when an audit can have another result than the last.
     changed: Arc<Notify>,
+    /// Counts the changes that can damage a root. It begins at 1, for the pinset at the start.
+    changes: AtomicU64,
     /// How many audits have begun.
     audits: AtomicU64,
     /// The number of the last audit that has ended. It is held during an audit, so that callers share the next one.
@@ -60,6 +65,7 @@ impl Sharding {
             roster,
             holds: Holds::new(Arc::clone(&changed)),
             changed,
+            changes: AtomicU64::new(1),
             audits: AtomicU64::new(0),
             audited: tokio::sync::Mutex::default(),
             findings: Mutex::default(),
@@ -73,16 +79,27 @@ impl Sharding {
 
     /// Call this for pins that were changed or read.
     pub(crate) fn note(&self, pin: &Pin) {
-        if pin.kind != PinType::Data {
-            self.changed.notify_one();
+        // A direct pin can be what is left of a shard.
+        if pin.kind != PinType::Data || pin.max_depth == 0 && pin.cid.codec() == DAG_CBOR {
+            self.note_change();
         }
     }
 
     /// Call this for a CID that was unpinned.
     pub(crate) fn note_unpinned(&self, cid: &Cid) {
         if cid.codec() == DAG_CBOR {
-            self.changed.notify_one();
+            self.note_change();
         }
+    }
+
+    /// Call this if changes were missed. The pinset is then read again, which wakes the sweep if there is work for it.
+    pub(crate) fn note_missed(&self) {
+        self.changes.fetch_add(1, Ordering::SeqCst);
+    }
+
+    fn note_change(&self) {
+        self.note_missed();
+        self.changed.notify_one();
     }
 
     /// Returns when an audit is due. Without sharded content, that is rare.
@@ -110,11 +127,25 @@ impl Sharding {
         let mut audited = self.audited.lock().await;
         if *audited <= earlier {
             let number = self.audits.fetch_add(1, Ordering::SeqCst) + 1;
-            let findings = self.examine().await?;
+            let changes = self.changes.load(Ordering::SeqCst);
+            let findings = Findings { changes, ..self.examine().await? };
             *self.findings.lock() = Arc::new(findings);
             *audited = number;
         }
         Ok(Arc::clone(&self.findings.lock()))
+    }
+
+    /// Runs an audit if there are roots, and the last one is older than a change of sharded content.
+    async fn catch_up(&self) -> Result<(), ClusterError> {
+        if self.findings.lock().changes == self.changes.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        // Roots are the pins without a placement.
+        if blocking(|| Ok::<_, ClusterError>(self.state.placements()?.values().sum::<u64>() == self.state.len()?))? {
+            return Ok(());
+        }
+        let audited = in_time(&*self.clock, AUDITED_WITHIN, self.audit()).await;
+        audited.ok_or(ClusterError::NotReady("the check is still running; ask again"))?.map(drop)
     }
 
     /// Whether these requests are those of a part that nothing uses.
@@ -138,8 +169,14 @@ impl Sharding {
         Ok(!findings.claimed.contains(&cid))
     }
 
-    /// The roots that lacked a part at the last audit and still do, each with its error.
-    pub(crate) fn damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
+    /// The roots that lack a part, each with its error. If no audit ends in time, they are those of the last one.
+    pub(crate) async fn damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
+        let _health_reports_it = self.catch_up().await;
+        self.still_damaged()
+    }
+
+    /// The roots that lacked a part at the last audit and still do.
+    fn still_damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
         let findings = Arc::clone(&self.findings.lock());
         let damage = |(whole, parts): (&Whole, &Vec<Cid>)| {
             let root = self.root_of(*whole).ok()??;
@@ -158,10 +195,14 @@ impl Sharding {
         blocking(|| findings.missing.iter().filter_map(damage).collect())
     }
 
-    /// What the last audit has found, as far as it still holds.
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    /// What an audit finds. It is a problem too if one is due, and does not end in time.
+    pub(crate) async fn problems(&self) -> Vec<Problem> {
+        let unchecked = self.catch_up().await.err().map(|error| {
+            let text = format!("it is not known yet whether the sharded pins have all their shards: {error}");
+            Problem::new(ProblemKind::NoEvidence, text)
+        });
         let findings = Arc::clone(&self.findings.lock());
-        let damaged = self.damaged();
+        let damaged = self.still_damaged();
         let damage = damaged.keys().next().map(|root| {
             let advice = "the cluster pins them again. If their blocks are gone, add the content again with --shard";
             let text = format!("sharded pins that lack shards: {}, such as {root}; {advice}", damaged.len());
@@ -176,7 +217,7 @@ impl Sharding {
             let text = format!("leftover shards that no root uses: {}, such as {part}; {advice}", left.len());
             Problem::new(ProblemKind::LeftoverShards, text).of_pins(left.len() as u64)
         });
-        damage.into_iter().chain(leftovers).collect()
+        damage.into_iter().chain(leftovers).chain(unchecked).collect()
     }
 }
 

@@ -1,10 +1,12 @@
 //! Gives a root that lacks a part the status `pin_error`. A tracker sees single pins, and calls every root `sharded`.
 
 use crate::cluster::MainCluster;
+use crate::cluster::status::with_status;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_types::{Cid, GlobalPinInfo, PinInfo, PinInfoShort, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
+use std::sync::Arc;
 
 /// The status of a pin at one peer, or at all.
 pub(in crate::cluster) trait Status: Send + Sized + 'static {
@@ -53,9 +55,10 @@ impl Status for GlobalPinInfo {
 }
 
 impl MainCluster {
-    pub(in crate::cluster) fn with_damage<S: Status>(&self, mut status: S) -> S {
+    pub(in crate::cluster) async fn with_damage<S: Status>(&self, mut status: S) -> S {
         let is_root = status.entries().any(|entry| entry.status == TrackerStatus::SHARDED);
-        if let Some((_, error)) = status.cid().filter(|_| is_root).and_then(|cid| self.sharding.damaged().remove(&cid))
+        if let Some(cid) = status.cid().filter(|_| is_root)
+            && let Some((_, error)) = Box::pin(self.sharding.damaged()).await.remove(&cid)
         {
             status.mark(&error);
         }
@@ -68,23 +71,30 @@ impl MainCluster {
         pages: PageStream<S, ClusterError>,
         filter: TrackerStatus,
     ) -> PageStream<S, ClusterError> {
-        let damaged = self.sharding.damaged();
-        if damaged.is_empty() {
+        let sharding = Arc::clone(&self.sharding);
+        if TrackerStatus::SHARDED.matches(filter) {
+            let marked = async move {
+                let damaged = sharding.damaged().await;
+                let mark = move |mut status: S| {
+                    if let Some((_, error)) = status.cid().and_then(|cid| damaged.get(&cid)) {
+                        status.mark(error);
+                    }
+                    status
+                };
+                pages.map_ok(move |page| page.into_iter().map(&mark).collect())
+            };
+            return stream::once(marked).flatten().boxed();
+        }
+        if !TrackerStatus::PIN_ERROR.matches(filter) {
             return pages;
         }
-        if TrackerStatus::SHARDED.matches(filter) {
-            let mark = move |mut status: S| {
-                if let Some((_, error)) = status.cid().and_then(|cid| damaged.get(&cid)) {
-                    status.mark(error);
-                }
-                status
-            };
-            return pages.map_ok(move |page| page.into_iter().map(&mark).collect()).boxed();
-        }
         let me = self.parts.rpc.me();
-        let now = self.parts.clock.now().wall;
-        let own = damaged.values().map(|(root, error)| self.entry(root, me, TrackerStatus::PIN_ERROR, now, error));
-        let last = TrackerStatus::PIN_ERROR.matches(filter).then(|| Ok(own.map(S::from_own).collect()));
-        pages.chain(stream::iter(last)).boxed()
+        let failed = self.status_at(me, TrackerStatus::PIN_ERROR, self.parts.clock.now().wall);
+        let last = async move {
+            let own = |(root, error)| S::from_own(with_status(&root, me, PinInfoShort { error, ..failed.clone() }));
+            let page = Vec::from_iter(sharding.damaged().await.into_values().map(own));
+            stream::iter((!page.is_empty()).then_some(Ok(page)))
+        };
+        pages.chain(stream::once(last).flatten()).boxed()
     }
 }
