@@ -169,8 +169,11 @@ impl Restorer<'_> {
     /// The requests that the cluster has for the CID of a saved pin.
     async fn existing(&self, saved: &Pin) -> Result<Requests> {
         let requests = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
-        let differs =
-            |pin: &Pin| pin.kind != saved.kind || (pin.kind == PinType::Meta && pin.reference != saved.reference);
+        let differs = |pin: &Pin| match pin.kind {
+            // A client's pin stays next to the request of a root.
+            PinType::Data if saved.kind.is_part() => false,
+            kind => kind != saved.kind || (kind == PinType::Meta && pin.reference != saved.reference),
+        };
         if requests.by_owner.values().any(differs) {
             return Err(failure("it is already pinned, as a whole or in other shards (unpin it first)".into()));
         }

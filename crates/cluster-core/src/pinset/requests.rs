@@ -1,7 +1,7 @@
 //! How a new request changes those that its CID has, and which edits record that.
 
 use super::{Refusal, refuse, sharded};
-use cluster_types::{Cid, Edit, Owner, Pin, PinMode, PinType, Purpose, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Edit, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests, StateEntry, Timestamp};
 use std::collections::BTreeSet;
 
 /// The most bytes of the requests for one CID, as a line of an export. Their stored form is smaller. Each change of
@@ -11,8 +11,8 @@ pub const REQUESTS_BYTES_MAX: usize = 4 << 20;
 /// Makes an upload keep what the earlier request of its owner asked for: the longer life, the name unless it has one,
 /// the other metadata, and the copies unless it `can_lower` them.
 pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
-    if !can_lower && sharded::has_fewer_copies(upload, earlier) {
-        copy_factors(upload, earlier);
+    if !can_lower {
+        raise_copies(upload, earlier);
     }
     outlive(upload, earlier);
     let options = &mut upload.options;
@@ -39,13 +39,7 @@ pub fn kept(mut own: Pin, new: &Pin, purpose: Purpose, now: Timestamp) -> Option
     match purpose {
         _ if own.is_expired(now) => return None,
         Purpose::Missing => {}
-        Purpose::Extend if own.kind == new.kind => {
-            let most = own.options.replication_factor_max.max(new.options.replication_factor_max);
-            raise(&mut own, new);
-            if !own.is_everywhere() {
-                own.options.replication_factor_max = most;
-            }
-        }
+        Purpose::Extend if own.kind == new.kind => raise(&mut own, new),
         _ => return None,
     }
     Some(own)
@@ -53,14 +47,49 @@ pub fn kept(mut own: Pin, new: &Pin, purpose: Purpose, now: Timestamp) -> Option
 
 /// Gives a request at least the life, the copies and the depth of another one.
 pub fn raise(request: &mut Pin, other: &Pin) {
-    if sharded::has_fewer_copies(request, other) {
-        copy_factors(request, other);
-    }
+    raise_copies(request, other);
     outlive(request, other);
     if request.kind == PinType::Data && other.max_depth == -1 {
         request.max_depth = -1;
         request.options.mode = PinMode::Recursive;
     }
+}
+
+/// Raises each factor by itself. Those of `other` can be 0, if its client has left them out.
+fn raise_copies(request: &mut Pin, other: &Pin) {
+    let (min, max) = match (other.options.replication_factor_min, other.options.replication_factor_max) {
+        (given, 0) | (0, given @ -1) => (given, given),
+        both => both,
+    };
+    // Without its sign, -1 is the greatest.
+    let greater = |own: i32, asked: i32| own.cast_unsigned().max(asked.cast_unsigned()).cast_signed();
+    let options = &mut request.options;
+    options.replication_factor_min = greater(options.replication_factor_min, min);
+    options.replication_factor_max = greater(options.replication_factor_max, max);
+}
+
+/// The new root, if a client pins the CID of sharded content for this purpose. Without copies, a replacement is refused
+/// as in the reference, since the default can be a copy at every peer. So is an upload, whose pin has allocations.
+#[must_use]
+pub fn repinned_root(existing: &Pin, request: &Pin, purpose: Purpose) -> Option<Pin> {
+    let (list, asked) = (sharded::Whole::of(existing)?.list, &request.options);
+    if request.kind != PinType::Data {
+        return None;
+    }
+    if purpose == Purpose::Extend {
+        let mut root = existing.clone();
+        raise(&mut root, request);
+        return Some(root);
+    }
+    let is_plain = request.allocations.is_empty() && asked.pin_update.is_none();
+    let options = PinOptions { shard_size: existing.options.shard_size, ..asked.clone() };
+    (is_plain && names_copies(request)).then(|| sharded::root(existing.cid, list, &options))
+}
+
+/// Whether a client has chosen the copies, and not left them to the defaults.
+#[must_use]
+pub fn names_copies(pin: &Pin) -> bool {
+    (pin.options.replication_factor_min, pin.options.replication_factor_max) != (0, 0)
 }
 
 /// Makes a request live at least as long as another one.

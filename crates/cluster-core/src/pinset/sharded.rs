@@ -137,24 +137,3 @@ pub fn shard(cid: Cid, number: usize, previous: Option<Cid>, size_bytes: u64, op
     let options = PinOptions { name, mode: PinMode::Recursive, shard_size: size_bytes, ..options.clone() };
     Pin { kind: PinType::Shard, max_depth: 1, reference: previous, ..Pin::new(cid, options) }
 }
-
-/// The new root, if a client pins sharded content again and names its copies. Without them, the request is refused as
-/// in the reference, since the default can be a copy at every peer. So is an upload, whose pin has allocations.
-#[must_use]
-pub fn with_other_copies(existing: &Pin, request: &Pin) -> Option<Pin> {
-    let (list, asked) = (existing.reference.filter(|_| existing.kind == PinType::Meta)?, &request.options);
-    let is_plain = request.kind == PinType::Data && request.allocations.is_empty() && asked.pin_update.is_none();
-    let names_copies = (asked.replication_factor_min, asked.replication_factor_max) != (0, 0);
-    let options = PinOptions { shard_size: existing.options.shard_size, ..asked.clone() };
-    (is_plain && names_copies).then(|| root(existing.cid, list, &options))
-}
-
-/// Whether a pin asks for fewer copies than another: by the minimum, and then by the maximum.
-#[must_use]
-pub fn has_fewer_copies(pin: &Pin, other: &Pin) -> bool {
-    let copies = |pin: &Pin| {
-        let factors = [pin.options.replication_factor_min, pin.options.replication_factor_max];
-        factors.map(|factor| u32::try_from(factor).unwrap_or(u32::MAX))
-    };
-    copies(pin) < copies(other)
-}

@@ -128,12 +128,16 @@ fn an_extended_request_keeps_the_greater_of_each_factor_and_its_kind() {
     };
     let extended = |own, new| requests::kept(own, &with(new), cluster_types::Purpose::Extend, Timestamp::ZERO);
 
-    for (own, new, both) in [((1, 3), (2, 2), (2, 3)), ((2, 2), (1, 3), (2, 3)), ((1, 2), (0, 0), (1, 2))] {
-        assert_eq!(extended(with(own), new), Some(with(both)));
+    for (one, other, both) in [((1, 3), (2, 2), (2, 3)), ((-1, -1), (2, 2), (-1, -1))] {
+        for (own, new) in [(one, other), (other, one)] {
+            let [mut raised, mut uploaded] = [with(own), with(own)];
+            requests::raise(&mut raised, &with(new));
+            requests::extend(&mut uploaded, &with(new), false);
+            assert_eq!([extended(with(own), new).unwrap(), raised, uploaded], [both; 3].map(with));
+        }
     }
-    assert_eq!(
-        [extended(with((-1, -1)), (2, 2)), extended(with((2, 2)), (-1, -1))],
-        [0; 2].map(|_| Some(with((-1, -1))))
-    );
+    for (partial, both) in [((0, 0), (1, 2)), ((3, 0), (3, 3)), ((0, 3), (1, 3)), ((0, -1), (-1, -1))] {
+        assert_eq!(extended(with((1, 2)), partial), Some(with(both)));
+    }
     assert_eq!(extended(Pin { kind: PinType::Meta, ..with((1, 1)) }, (2, 2)), None);
 }

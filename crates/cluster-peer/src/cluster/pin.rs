@@ -5,7 +5,8 @@ use super::MainCluster;
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
-use cluster_core::pinset::sharded::{self, Whole};
+use cluster_core::pinset::requests::repinned_root;
+use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
@@ -44,40 +45,43 @@ enum Logged {
 impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        self.log_shared(pin, Purpose::Pin).await
+    }
+
+    /// As [`log_pin`](Self::log_pin). For [`Purpose::Extend`], the pin that exists is raised and not replaced.
+    pub(super) async fn log_shared(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         if pin.kind == PinType::Data && Followed::all(&pin.options).next().is_some() {
-            return Box::pin(self.log_listed_version(pin, Purpose::Verbatim)).await;
+            return Box::pin(self.log_listed_version(pin, purpose)).await;
         }
-        self.note_replacement(&pin, Purpose::Pin).await?;
-        let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), requests)).await?;
+        self.note_replacement(&pin, purpose).await?;
+        let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), purpose, requests)).await?;
         self.finish_pin(logged).await
     }
 
     /// A list of pins has the versions of followed names without their owners. Each name gets its own request, as from
     /// an export, and the shared one changes only if the list says that there was one.
-    pub(super) async fn log_listed_version(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+    async fn log_listed_version(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         let (cid, listed_at) = (pin.cid, pin.timestamp);
         // The listed time is then that of another owner. A version without one replaces no other.
         let is_shared = pin.options.metadata.iter().any(|all| all.contains_key(KEY_PINNED_BEFORE));
         let timestamp = if is_shared { Timestamp::ZERO } else { pin.timestamp };
         let mut listed = Requests::shared(Pin { timestamp, ..pin });
         follow::separate(&mut listed);
+        let of_versions = if purpose.is_verbatim() { purpose } else { Purpose::Verbatim };
         for (owner, request) in listed.by_owner {
             match owner.is_followed() {
-                true => self.log_request(&owner, request, purpose).await?,
-                false if purpose == Purpose::Extend => {
-                    self.log_request(&owner, Pin { timestamp: listed_at, ..request }, purpose).await?
-                }
-                false => Box::pin(self.log_pin(request)).await?,
+                true => self.log_request(&owner, request, of_versions).await?,
+                false => Box::pin(self.log_shared(Pin { timestamp: listed_at, ..request }, purpose)).await?,
             };
         }
         self.parts.consensus.wait_for_sync().await?;
         self.pinned(&cid).await
     }
 
-    async fn decide_pin(&self, pin: Pin, requests: Requests) -> Result<Change<Logged>, ClusterError> {
+    async fn decide_pin(&self, pin: Pin, purpose: Purpose, requests: Requests) -> Result<Change<Logged>, ClusterError> {
         let now = self.parts.clock.now().wall;
         let existing = requests.pin();
-        if let Some(root) = existing.as_ref().and_then(|existing| sharded::with_other_copies(existing, &pin)) {
+        if let Some(root) = existing.as_ref().and_then(|existing| repinned_root(existing, &pin, purpose)) {
             // In a box, because it is rare and large.
             return Box::pin(async {
                 let root = self.checked(&Owner::SHARED, root, existing.as_ref(), now).await?;
@@ -86,10 +90,11 @@ impl MainCluster {
             })
             .await;
         }
-        if !requests.is_plain() || existing.iter().any(|pin| Followed::all(&pin.options).next().is_some()) {
+        let is_version = existing.iter().any(|pin| Followed::all(&pin.options).next().is_some());
+        if purpose != Purpose::Pin || !requests.is_plain() || is_version {
             // The options of an update are not the client's choice, so they replace no upload.
-            let replaces = pin.options.pin_update.is_none();
-            let change = Box::pin(self.decide_request(&Owner::SHARED, pin, Purpose::Pin, replaces, requests)).await?;
+            let replaces = purpose == Purpose::Pin && pin.options.pin_update.is_none();
+            let change = Box::pin(self.decide_request(&Owner::SHARED, pin, purpose, replaces, requests)).await?;
             return Ok(change.map(Logged::Requests));
         }
         let pin = self.prepared(pin, existing, now).await?;

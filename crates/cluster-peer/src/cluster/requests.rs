@@ -8,9 +8,9 @@ use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::pinset::follow;
+use cluster_core::pinset::requests::{self, names_copies};
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_core::pinset::{follow, requests};
-use cluster_types::follow::Followed;
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -61,8 +61,8 @@ impl MainCluster {
             }
             _ => return Box::pin(self.log_pin(pin)).await,
         }
-        if purpose == Purpose::Extend && *owner == Owner::SHARED && Followed::all(&pin.options).next().is_some() {
-            return Box::pin(self.log_listed_version(pin, purpose)).await;
+        if purpose == Purpose::Extend && *owner == Owner::SHARED {
+            return Box::pin(self.log_shared(pin, purpose)).await;
         }
         if purpose.is_verbatim() {
             let restoring = Box::pin(self.plan_restoring(owner, pin, purpose, Source::Outside)).await?;
@@ -281,11 +281,6 @@ pub(super) fn setting(
     let pin = after.pin().ok_or(ClusterError::NotPinned)?;
     let edits = requests::edits(pin.cid, before, &after, std::slice::from_ref(owner));
     Ok(Change::pinning(pin.clone(), edits, (pin, after)))
-}
-
-/// Whether a client has chosen the copies, and not left them to the defaults.
-pub(super) fn names_copies(pin: &Pin) -> bool {
-    (pin.options.replication_factor_min, pin.options.replication_factor_max) != (0, 0)
 }
 
 /// The minimum and the maximum of a pin's copies.

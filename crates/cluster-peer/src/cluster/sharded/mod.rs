@@ -10,7 +10,6 @@ mod sweep;
 
 use super::MainCluster;
 use super::pin::invalid;
-use super::requests::names_copies;
 use crate::pinlog::Change;
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
@@ -54,7 +53,7 @@ impl MainCluster {
         pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
         if let Some((uploader, earlier)) = order.uploader.as_ref().zip(existing.as_ref()) {
             // A root has only the shared request. So an upload by a user cannot lower its copies.
-            requests::extend(&mut pin, earlier, *uploader == Owner::SHARED && names_copies(asked));
+            requests::extend(&mut pin, earlier, *uploader == Owner::SHARED && requests::names_copies(asked));
         }
         if order.hold.is_none() {
             self.check_copies(&pin).await?;
@@ -78,9 +77,11 @@ impl MainCluster {
         Ok(Root { earlier: existing.and_then(Whole::of).filter(|earlier| *earlier != whole), pin, whole, shards })
     }
 
-    /// Checks the request for a part, and fills in its defaults. It expires only with its root.
+    /// Checks the request for a part, and fills in its defaults. It expires only with its root. A client's pin of the
+    /// same CID is no obstacle: that keeps its own request.
     fn checked_part(&self, existing: Option<&Pin>, pin: Pin) -> Result<Pin, ClusterError> {
         self.parts.connector.check_allowed(&pin.cid)?;
+        let existing = existing.filter(|existing| existing.kind != PinType::Data);
         pinset::prepare(pin, existing, self.config.default_factors(), Timestamp::ZERO).map_err(invalid)
     }
 

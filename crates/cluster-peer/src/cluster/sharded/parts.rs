@@ -110,8 +110,7 @@ impl MainCluster {
             after.by_owner.remove(&owner);
             return Ok(self.decide_rest(&before, after).await?.map(|()| None));
         };
-        // The root exists, so it needs this part also if a client has pinned its CID.
-        let existing = before.pin().filter(|existing| existing.kind != PinType::Data);
+        let existing = before.pin();
         // If another form of the root has won meanwhile, the sweep releases the part when that has its copies.
         let is_current = Whole::of(&root) == Some(whole);
         let pin = if is_current { sharded::with_options(part, &root.options) } else { part.clone() };

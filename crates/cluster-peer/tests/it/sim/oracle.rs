@@ -303,7 +303,7 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
             let asked = new(options);
             let extended = |earlier: Request| Request {
                 life: earlier.life.max(asked.life),
-                copies: options.copies.unwrap_or(earlier.copies.max(default_copies)),
+                copies: options.copies.unwrap_or(earlier.copies.and(default_copies)),
                 labels: earlier.labels | asked.labels,
             };
             writes[owner] = Some(Some(before[owner].map_or(asked, extended)));

@@ -3,11 +3,11 @@
 use super::cluster::Cluster;
 use super::peer::{Peer, setup};
 use super::uploads::{SHARD_SIZES, Uploads, root};
-use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _, ShardedOrder};
 use cluster_component::ports::Clock as _;
 use cluster_types::integrity::CheckResult;
 use cluster_types::{
-    Cid, Condition, DrainOrder, DrainState, Edit, Owner, Pin, PinMode, PinOptions, PinType, TrackerStatus,
+    Cid, Condition, DrainOrder, DrainState, Edit, Owner, Pin, PinMode, PinOptions, PinType, Purpose, TrackerStatus,
 };
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
@@ -136,6 +136,65 @@ fn a_root_that_lacks_a_shard_is_damaged_until_that_is_pinned_again() {
 
     assert_eq!(state(), (TrackerStatus::SHARDED, 0, [false; 2], Condition::Ok));
     assert!(collects());
+}
+
+#[test]
+fn a_report_does_not_rest_on_an_audit_from_before_the_damage() {
+    for asks_health in [true, false] {
+        let world = Sharded::with(&[1]);
+        let parts = world.parts(1);
+        // The first change makes the sweep pause.
+        let edits = [Edit::Request(Owner::SHARED, world.pins()[&parts[0]].clone()), Edit::Unpin(parts[1])];
+        let (consensus, clock) = (world.cluster.peers[0].consensus(), world.cluster.scheduler.clock(0));
+
+        let is_damaged = world.cluster.ask(0, move |c| async move {
+            for edit in edits {
+                consensus.log_edits(vec![edit]).await.expect("logged");
+                cluster_component::ports::sleep(&*clock, Duration::from_millis(50)).await;
+            }
+            match asks_health {
+                true => c.health().await.expect("a report").status == Condition::Critical,
+                false => c.status_local(&root(1)).await.expect("a status").status.status == TrackerStatus::PIN_ERROR,
+            }
+        });
+
+        assert!(is_damaged);
+    }
+}
+
+#[test]
+fn the_cid_of_a_root_extends_it_and_its_shards() {
+    let world = Sharded::with(&[1]);
+    let extend = |copies| {
+        let pin = Pin::new(root(1), super::cluster::copies(copies));
+        world
+            .cluster
+            .ask(1, |c| async move { c.request(Owner::SHARED, pin, Purpose::Extend).await })
+            .expect("extended");
+        world.cluster.run(5);
+        let (pins, shard) = (world.pins(), world.parts(1)[0]);
+        (pins[&root(1)].kind, pins[&root(1)].options.replication_factor_min, pins[&shard].allocations.len())
+    };
+
+    assert_eq!([0, 1, 3, 2].map(extend), [2, 2, 3, 3].map(|copies| (PinType::Meta, copies, copies as usize)));
+    assert!(world.is_in_order());
+}
+
+#[test]
+fn a_root_is_restored_although_a_client_has_pinned_the_cid_of_a_shard() {
+    let world = Sharded::with(&[1]);
+    let (saved, shard) = (world.pins()[&root(1)].clone(), world.parts(1)[1]);
+    assert!(world.unpin(root(1)));
+    let direct = Pin::new(shard, PinOptions { mode: PinMode::Direct, ..super::cluster::copies(2) });
+    world.cluster.ask(1, |c| async move { c.pin(direct).await }).expect("pinned");
+
+    let order =
+        ShardedOrder { root: saved, parts: Arc::default(), hold: None, uploader: None, purpose: Purpose::Missing };
+    world.cluster.ask(1, |c| async move { c.pin_sharded(order).await }).expect("restored");
+    world.cluster.run(5);
+
+    assert_eq!((world.pins()[&shard].max_depth, world.health()), (1, Condition::Ok));
+    assert!(world.unpin(root(1)) && world.pins().keys().eq([&shard]));
 }
 
 #[test]
