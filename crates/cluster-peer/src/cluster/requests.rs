@@ -199,20 +199,17 @@ impl MainCluster {
         let Some(mut combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
         let (given, (min, max)) = (&request.allocations, copies(&combined));
         if after.by_owner.len() == 1 && (min..=max).contains(&given.len()) {
-            return Ok(given.clone());
+            return Ok(with_holders(given, before, max));
         }
         let preferred = given.iter().chain(request.options.user_allocations.iter().flatten());
         combined.options.user_allocations = Some(preferred.copied().collect());
         // Too few peers for what was asked earlier do not fail this request. The planner adds them later.
-        let mut own = match self.allocate(&combined, before.pin()).await {
+        let own = match self.allocate(&combined, before.pin()).await {
             Err(ClusterError::Allocation(_)) if !given.is_empty() => given.clone(),
             Err(ClusterError::Allocation(_)) if copies(request).0 < min => self.allocate(request, before.pin()).await?,
             chosen => return chosen,
         };
-        let stored: Vec<PeerId> = before.allocations.iter().filter(|peer| !own.contains(peer)).copied().collect();
-        own.extend(stored);
-        own.truncate(max);
-        Ok(own)
+        Ok(with_holders(&own, before, max))
     }
 
     /// Removes the requests of the owners that are chosen, and returns all that the CID had. The parts of sharded content follow
@@ -281,6 +278,12 @@ pub(super) fn setting(
     let pin = after.pin().ok_or(ClusterError::NotPinned)?;
     let edits = requests::edits(pin.cid, before, &after, std::slice::from_ref(owner));
     Ok(Change::pinning(pin.clone(), edits, (pin, after)))
+}
+
+/// These peers, and then the holders that a CID has, as far as the maximum allows.
+pub(super) fn with_holders(first: &[PeerId], before: &Requests, max: usize) -> Vec<PeerId> {
+    let others = before.allocations.iter().filter(|peer| !first.contains(peer));
+    first.iter().chain(others).take(max).copied().collect()
 }
 
 /// The minimum and the maximum of a pin's copies.

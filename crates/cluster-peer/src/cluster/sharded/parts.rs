@@ -2,13 +2,13 @@
 
 use crate::cluster::MainCluster;
 use crate::cluster::pin::invalid;
-use crate::cluster::requests::{copies, setting};
+use crate::cluster::requests::{copies, setting, with_holders};
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::requests;
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Requests};
+use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use futures::future::join_all;
 
 /// So many parts share a sync.
@@ -138,8 +138,7 @@ impl MainCluster {
         requests::check_size(&after).map_err(invalid)?;
         let (min, max) = copies(&after.pin().ok_or(ClusterError::NotPinned)?);
         // The peers that have just stored the blocks come first: the others can have lost them.
-        let others = before.allocations.iter().filter(|peer| !request.allocations.contains(peer));
-        let peers: Vec<PeerId> = request.allocations.iter().chain(others).take(max).copied().collect();
+        let peers = with_holders(&request.allocations, &before, max);
         let keeps_copies = before.pin().is_some_and(|pin| copies(&pin) == (min, max));
         after.allocations = match peers.len() >= min && (keeps_copies || !request.allocations.is_empty()) {
             true => peers,

@@ -61,6 +61,19 @@ fn a_member_keeps_the_contract_for_edits() {
 }
 
 #[test]
+fn an_upload_with_the_default_copies_keeps_the_holders_up_to_the_maximum() {
+    for cluster in clusters() {
+        cluster.request(Owner::SHARED, 1, PinOptions { replication_factor_min: 1, ..copies(3) }).expect("pinned");
+        assert_eq!(cluster.copies_after(10, 1), 3);
+
+        let again = Pin { allocations: vec![cluster.id(0)], ..Pin::new(cid(1), PinOptions::default()) };
+        cluster.ask(0, |c| async move { c.request(Owner::SHARED, again, Purpose::Upload).await }).expect("pinned");
+
+        assert_eq!(cluster.copies_after(120, 1), 3);
+    }
+}
+
+#[test]
 fn each_request_expires_by_itself_and_the_copies_follow() {
     for cluster in clusters() {
         for (user, count, secs) in [("ann", 1, 120), ("ben", -1, 20), ("cy", 2, 70)] {
