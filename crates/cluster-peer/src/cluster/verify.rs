@@ -23,9 +23,21 @@ impl MainCluster {
                 None => (self.all_holders().await?, self.lacking_anywhere().await),
             };
             let checks = stream::select_all(orders.into_iter().map(|(peer, cids)| self.verify_at(peer, cids)));
+            let checks = checks.and_then(move |reports| Arc::clone(&self).with_lost(reports));
             Ok::<_, ClusterError>(stream::iter((!missing.is_empty()).then_some(Ok(missing))).chain(checks))
         };
         stream::once(reports).try_flatten().boxed()
+    }
+
+    /// A copy that is being fetched is no reason for concern only while another peer has the content.
+    async fn with_lost(self: Arc<Self>, mut reports: Vec<CopyCheck>) -> Result<Vec<CopyCheck>, ClusterError> {
+        let mut pending = Vec::from_iter(reports.iter_mut().filter(|report| report.result == CheckResult::Pending));
+        let lost = self.without_copy(pending.iter().filter_map(|report| report.cid).collect()).await?;
+        for report in pending.iter_mut().filter(|report| report.cid.is_some_and(|cid| lost.contains(&cid))) {
+            report.result = CheckResult::Missing;
+            report.error = "this peer is still fetching the content, and no peer has all of it".into();
+        }
+        Ok(reports)
     }
 
     /// The reports about these parts of sharded content, which are not pinned.
@@ -39,7 +51,11 @@ impl MainCluster {
 
     async fn lacking_anywhere(&self) -> Vec<CopyCheck> {
         match self.sharding.audit().await {
-            Ok(findings) => self.lacking(&findings.missing),
+            Ok(findings) => {
+                let unread =
+                    |(root, error): (&Cid, &String)| self.own_report(Some(*root), CheckResult::Failed, error.clone());
+                findings.unread.iter().map(unread).chain(self.lacking(&findings.missing)).collect()
+            }
             Err(error) => {
                 vec![self.own_report(None, CheckResult::Failed, format!("cannot check sharded content: {error}"))]
             }

@@ -6,6 +6,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_core::allocate::facts::{Facts, needed};
+use cluster_core::pinset::sharded::Whole;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::health::{BelowMinimum, Copying};
@@ -124,7 +125,10 @@ impl Health {
             let mut incomplete = Vec::new();
             for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
                 copies.count_statuses(cid, item);
-                incomplete.extend(self.state.get(&cid)?.and_then(|pin| Incomplete::of(pin, item, facts, now)));
+                if let Some(pin) = self.state.get(&cid)? {
+                    let age = now.saturating_since(self.wanted_since(&pin)?);
+                    incomplete.extend(Incomplete::of(pin, item, facts, age));
+                }
             }
             // Former holders keep their copies until the new ones are complete, as during a drain.
             let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
@@ -139,6 +143,17 @@ impl Health {
                 copies.count_missing(&it, found);
             }
         }
+    }
+
+    /// A part of sharded content that is pinned again is as old as its roots.
+    fn wanted_since(&self, pin: &Pin) -> Result<Timestamp, ClusterError> {
+        let mut since = pin.timestamp;
+        if pin.kind.is_part() {
+            for whole in self.state.requests(&pin.cid)?.by_owner.keys().filter_map(Whole::of_owner) {
+                since = self.state.get(&whole.root)?.map_or(since, |root| since.min(root.timestamp));
+            }
+        }
+        Ok(since)
     }
 }
 
@@ -184,7 +199,7 @@ struct Incomplete {
 
 impl Incomplete {
     /// `None` also for a new pin that has just been made, or that one of its peers holds.
-    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, now: Timestamp) -> Option<Self> {
+    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, age: Duration) -> Option<Self> {
         let placement = Placement::of(&pin)?;
         let (possible, needed, mut holders) = (facts.copies(&placement), needed(&placement), facts.holders(&placement));
         holders.retain(|peer| item.peer_map.get(peer).is_none_or(|at| !at.status.intersects(FAILED | ON_ITS_WAY)));
@@ -195,7 +210,6 @@ impl Incomplete {
         let holders = Vec::from_iter(holders.into_iter().map(copy_at));
         // The attempt that is under way is counted, too.
         let has_failed = item.peer_map.values().any(|at| at.status.intersects(FAILED) || at.attempt_count > 1);
-        let age = now.saturating_since(pin.timestamp);
         let is_new = !has_failed && age < NEW_FOR;
         let is_arriving = item.peer_map.values().any(|at| at.progress.is_some_and(|got| got.blocks + got.bytes > 0));
         let is_getting = is_new && (age < BEGUN_WITHIN || !holders.is_empty());

@@ -9,6 +9,7 @@ use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Requests};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many lists the daemon is asked for at a time.
 const LISTS_AT_ONCE: usize = 16;
@@ -30,8 +31,10 @@ pub(crate) struct Findings {
     pub(crate) abandoned: Vec<(Cid, Owner)>,
     /// The parts that nothing is known to use, and that do not end by themselves.
     pub(crate) leftovers: Vec<Cid>,
-    /// Whether a list could not be read.
-    pub(crate) is_partial: bool,
+    /// The roots whose list could not be read, so that they can lack any part. Each has that error.
+    pub(crate) unread: BTreeMap<Cid, String>,
+    /// How long the audit has waited for these lists.
+    pub(crate) waited: Duration,
     /// How many changes had been noted when the audit began.
     pub(super) changes: u64,
 }
@@ -53,7 +56,12 @@ impl Sharding {
         let mut findings = Findings::default();
         let read = |whole: Whole| async move { (whole, self.shards_in(&whole.list).await) };
         let mut lists = stream::iter(wholes).map(read).buffered(LISTS_AT_ONCE);
-        while let Some((whole, shards)) = lists.next().await {
+        loop {
+            let begun = self.clock.now().mono;
+            let Some((whole, shards)) = lists.next().await else { break };
+            if shards.is_err() {
+                findings.waited += self.clock.now().mono.saturating_sub(begun);
+            }
             blocking(|| self.examine_root(whole, shards, &mut findings))?;
         }
         let voters = self.roster.voters().await?;
@@ -86,7 +94,7 @@ impl Sharding {
         let Some(root) = self.root_of(whole)? else { return Ok(()) };
         let owner = whole.owner();
         if let Err(error) = &shards {
-            findings.is_partial = true;
+            findings.unread.insert(whole.root, error.to_string());
             // The list gets the request of its root after all shards have theirs.
             let owners = self.state.requests(&whole.list)?.by_owner;
             if !owners.contains_key(&owner) {

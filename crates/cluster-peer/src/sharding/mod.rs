@@ -195,13 +195,15 @@ impl Sharding {
         blocking(|| findings.missing.iter().filter_map(damage).collect())
     }
 
-    /// What an audit finds. It is a problem too if one is due, and does not end in time.
+    /// What an audit finds. It is a problem too if it cannot read a list, or is due and does not end in time.
     pub(crate) async fn problems(&self) -> Vec<Problem> {
-        let unchecked = self.catch_up().await.err().map(|error| {
-            let text = format!("it is not known yet whether the sharded pins have all their shards: {error}");
+        let late = self.catch_up().await.err().map(|error| error.to_string());
+        let findings = Arc::clone(&self.findings.lock());
+        let unread = blocking(|| findings.unread.iter().find(|(root, _)| self.state.contains(root) != Ok(false)));
+        let unchecked = unread.map(|(_, error)| error.clone()).or(late).map(|cause| {
+            let text = format!("it is not known whether all sharded pins have their shards: {cause}");
             Problem::new(ProblemKind::NoEvidence, text)
         });
-        let findings = Arc::clone(&self.findings.lock());
         let damaged = self.still_damaged();
         let damage = damaged.keys().next().map(|root| {
             let advice = "the cluster pins them again. If their blocks are gone, add the content again with --shard";

@@ -138,11 +138,14 @@ impl MainCluster {
         requests::check_size(&after).map_err(invalid)?;
         let (min, max) = copies(&after.pin().ok_or(ClusterError::NotPinned)?);
         // The peers that have just stored the blocks come first: the others can have lost them.
-        let peers = with_holders(&request.allocations, &before, max);
-        let keeps_copies = before.pin().is_some_and(|pin| copies(&pin) == (min, max));
+        // The holders of a direct pin do not have the blocks of a shard.
+        let has_blocks = before.pin().is_some_and(|pin| pin.max_depth != 0 || request.max_depth == 0);
+        let held = if has_blocks { &before } else { &Requests::default() };
+        let peers = with_holders(&request.allocations, held, max);
+        let keeps_copies = held.pin().is_some_and(|pin| copies(&pin) == (min, max));
         after.allocations = match peers.len() >= min && (keeps_copies || !request.allocations.is_empty()) {
             true => peers,
-            false => self.allocate_with(request, &before, &after).await?,
+            false => self.allocate_with(request, held, &after).await?,
         };
         Ok(setting(owner, &before, after)?.map(|(pin, _)| pin))
     }

@@ -22,7 +22,7 @@ const GRACE: Duration = Duration::from_secs(30);
 /// its upload can still be on its way to the leader.
 const LOOKED_EVERY: Duration = Duration::from_secs(5);
 
-/// The pause after an audit is at least this long, and this many times as long as the audit.
+/// The pause after an audit is at least this long, and this many times as long as its work.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_PER_AUDIT: u32 = 20;
 
@@ -115,8 +115,9 @@ impl Worker for Sweep {
         let begun = cluster.parts.clock.now().mono;
         let findings = cluster.sharding.audit().await?;
         let now = cluster.parts.clock.now().mono;
-        self.pause = ((now - begun) * PAUSE_PER_AUDIT).min(cluster.config.state_sync_interval.get()).max(PAUSE_MIN);
-        self.has_work = findings.is_partial || !findings.unsettled.is_empty() || !findings.abandoned.is_empty();
+        let worked = (now - begun).saturating_sub(findings.waited);
+        self.pause = (worked * PAUSE_PER_AUDIT).min(cluster.config.state_sync_interval.get()).max(PAUSE_MIN);
+        self.has_work = !findings.unread.is_empty() || !findings.unsettled.is_empty() || !findings.abandoned.is_empty();
         self.since.retain(|whole, _| findings.unsettled.contains_key(whole));
         let since = |(_, hold): &(Cid, Owner)| (hold.clone(), self.abandoned_since.get(hold).copied().unwrap_or(now));
         self.abandoned_since = findings.abandoned.iter().map(since).collect();

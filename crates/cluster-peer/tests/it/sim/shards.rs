@@ -163,6 +163,26 @@ fn a_report_does_not_rest_on_an_audit_from_before_the_damage() {
 }
 
 #[test]
+fn a_root_whose_list_cannot_be_read_is_not_ok_and_is_repaired_soon_after_it_can() {
+    let world = Sharded::with(&[1]);
+    let parts = world.parts(1);
+    let list = *parts.last().expect("a list");
+    let taken = Vec::from_iter(world.cluster.peers.iter().map(|peer| peer.daemon.world().blocks.remove(&list)));
+
+    world.edit(vec![Edit::Unpin(parts[1])]);
+    world.cluster.run(30);
+    let reports = world.cluster.ask(1, |c| c.verify(None).try_concat()).expect("reports");
+    assert!(reports.iter().any(|report| (report.cid, report.result) == (Some(root(1)), CheckResult::Failed)));
+    assert_ne!(world.health(), Condition::Ok);
+
+    for (peer, block) in world.cluster.peers.iter().zip(taken) {
+        peer.daemon.world().blocks.extend(block.map(|block| (list, block)));
+    }
+    world.cluster.run(60);
+    assert!(world.is_in_order());
+}
+
+#[test]
 fn the_cid_of_a_root_extends_it_and_its_shards() {
     let world = Sharded::with(&[1]);
     let extend = |copies| {
@@ -188,12 +208,22 @@ fn a_root_is_restored_although_a_client_has_pinned_the_cid_of_a_shard() {
     let direct = Pin::new(shard, PinOptions { mode: PinMode::Direct, ..super::cluster::copies(2) });
     world.cluster.ask(1, |c| async move { c.pin(direct).await }).expect("pinned");
 
-    let order =
-        ShardedOrder { root: saved, parts: Arc::default(), hold: None, uploader: None, purpose: Purpose::Missing };
+    let former =
+        world.cluster.peers.iter().map(|peer| peer.id).find(|id| !world.pins()[&shard].allocations.contains(id));
+    let preferring =
+        Pin::new(shard, PinOptions { user_allocations: Some(Vec::from_iter(former)), ..PinOptions::default() });
+    let order = ShardedOrder {
+        root: saved,
+        parts: Arc::new([(shard, preferring)].into()),
+        hold: None,
+        uploader: None,
+        purpose: Purpose::Missing,
+    };
     world.cluster.ask(1, |c| async move { c.pin_sharded(order).await }).expect("restored");
     world.cluster.run(5);
 
     assert_eq!((world.pins()[&shard].max_depth, world.health()), (1, Condition::Ok));
+    assert!(world.pins()[&shard].allocations.contains(&former.expect("a third peer")));
     assert!(world.unpin(root(1)) && world.pins().keys().eq([&shard]));
 }
 
