@@ -43,6 +43,39 @@ pub trait StateRead: Send + Sync + 'static {
         Ok(BTreeMap::new())
     }
 
+    /// The value of one record.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn record(&self, key: &str) -> Result<Option<Vec<u8>>, StateError> {
+        Ok(self.records(key)?.remove(key))
+    }
+
+    /// Up to `limit` records whose keys follow this one. Only an empty page is the end.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn records_after(&self, key: &str, limit: usize) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        Ok(self.records("")?.into_iter().filter(|(other, _)| other.as_str() > key).take(limit).collect())
+    }
+
+    /// The records whose keys sort before this one.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn records_before(&self, end: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        let mut records = BTreeMap::<String, Vec<u8>>::new();
+        loop {
+            let mut page =
+                self.records_after(records.keys().next_back().map_or("", String::as_str), crate::PAGE_MAX)?;
+            page.retain(|key, _| key.as_str() < end);
+            if page.is_empty() {
+                return Ok(records);
+            }
+            records.extend(page);
+        }
+    }
+
     /// Whether a CID is pinned.
     ///
     /// # Errors

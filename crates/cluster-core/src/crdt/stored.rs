@@ -1,10 +1,11 @@
 //! What is stored about the whole pinset: the number of pins, their digest, and their placements; and the records of
 //! the cluster. Reading these needs no replica.
 
-use super::draft::{all, number};
+use super::draft::{all, number, page};
 use super::keys::{KEY_COUNT, KEY_DIGEST, PREFIX_PLACEMENT};
 use super::set::{Row, Space};
 use crate::pinset::totals::{self, Totals};
+use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
 use cluster_types::{PinsetDigest, Placement};
 use std::collections::BTreeMap;
@@ -45,13 +46,44 @@ pub fn placements(store: &dyn DatastoreRead) -> Result<BTreeMap<Placement, u64>,
 /// # Errors
 /// When the store cannot be read, or a row is damaged.
 pub fn records(store: &dyn DatastoreRead, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
+    read_records(prefix, all(store, &[Space::Records.rows().1, prefix.as_bytes()].concat())?)
+}
+
+/// Returns the value of one record.
+///
+/// # Errors
+/// When the store cannot be read, or the row is damaged.
+pub fn record(store: &dyn DatastoreRead, key: &str) -> Result<Option<Vec<u8>>, StoreError> {
+    let (table, prefix) = Space::Records.rows();
+    let row = store.get(table, &[prefix, key.as_bytes(), &[0]].concat())?;
+    Ok(row.as_ref().map(value_in).transpose()?.flatten())
+}
+
+/// Returns up to `limit` records whose keys follow this one.
+///
+/// # Errors
+/// When the store cannot be read, or a row is damaged.
+pub fn records_after(
+    store: &dyn DatastoreRead,
+    key: &str,
+    limit: usize,
+) -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
+    read_records("", page(store, Space::Records.rows(), &[key.as_bytes(), &[0]].concat(), limit)?.rows)
+}
+
+/// The keys of these rows lack `prefix`.
+fn read_records(prefix: &str, rows: Vec<(Bytes, Bytes)>) -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
     let mut records = BTreeMap::new();
-    for (key, row) in all(store, &[Space::Records.rows().1, prefix.as_bytes()].concat())? {
+    for (key, row) in rows {
         // The last byte ends the key.
         let key = format!("{prefix}{}", String::from_utf8_lossy(&key[..key.len() - 1]));
-        records.extend(Row::read(&row)?.winners().first().map(|winner| (key, winner.value.to_vec())));
+        records.extend(value_in(&row)?.map(|value| (key, value)));
     }
     Ok(records)
+}
+
+fn value_in(row: &Bytes) -> Result<Option<Vec<u8>>, StoreError> {
+    Ok(Row::read(row)?.winners().first().map(|winner| winner.value.to_vec()))
 }
 
 pub(super) fn totals(store: &dyn DatastoreRead) -> Result<Totals, StoreError> {

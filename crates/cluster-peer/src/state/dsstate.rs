@@ -250,6 +250,13 @@ fn edit_pin(cid: Cid, row: &mut Option<Bytes>, edit: Edit) -> Option<PinsetChang
     Some(PinsetChange::to(cid, &requests))
 }
 
+fn read_record(key: &[u8], row: &[u8]) -> Result<(String, Vec<u8>), StateError> {
+    match StateEntry::from_proto(row) {
+        Ok(StateEntry::Record(key, value)) => Ok((key, value)),
+        _ => Err(damaged(key.escape_ascii(), "invalid record")),
+    }
+}
+
 fn record_key(key: &str) -> Bytes {
     [RECORDS, key.as_bytes()].concat().into()
 }
@@ -352,13 +359,20 @@ impl StateRead for DsState {
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
         let mut records = Vec::new();
         self.store.scan_prefix(Table::Pins, &record_key(prefix), &mut |key, row| {
-            records.push(match StateEntry::from_proto(row) {
-                Ok(StateEntry::Record(key, value)) => Ok((key, value)),
-                _ => Err(damaged(key.escape_ascii(), "invalid record")),
-            });
+            records.push(read_record(key, row));
             ControlFlow::Continue(())
         })?;
         records.into_iter().collect()
+    }
+
+    fn record(&self, key: &str) -> Result<Option<Vec<u8>>, StateError> {
+        let key = record_key(key);
+        self.store.get(Table::Pins, &key)?.map(|row| Ok(read_record(&key, &row)?.1)).transpose()
+    }
+
+    fn records_after(&self, key: &str, limit: usize) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        let rows = self.store.page(Table::Pins, Bound::Excluded(&record_key(key)), limit)?;
+        rows.iter().take_while(|(key, _)| key.starts_with(RECORDS)).map(|(key, row)| read_record(key, row)).collect()
     }
 
     fn list(self: Arc<Self>) -> PageStream<Pin, StateError> {

@@ -89,6 +89,14 @@ impl StateRead for ReplicaState {
         Ok(stored::records(&*self.store, prefix)?)
     }
 
+    fn record(&self, key: &str) -> Result<Option<Vec<u8>>, StateError> {
+        Ok(stored::record(&*self.store, key)?)
+    }
+
+    fn records_after(&self, key: &str, limit: usize) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        Ok(stored::records_after(&*self.store, key, limit)?)
+    }
+
     fn list(self: Arc<Self>) -> PageStream<Pin, StateError> {
         listing::list(self)
     }
