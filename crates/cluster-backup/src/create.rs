@@ -124,6 +124,14 @@ impl<S: Source> Creation<'_, S> {
                 self.job.count(|totals| totals.pins += 1);
                 self.whole.add(&entry)?;
             }
+            // The backup has all that the cluster has ever had of it.
+            Some(_) if self.source.has_never_arrived(&pin).await? => {
+                self.job.count(|totals| totals.pins += 1);
+                self.job
+                    .note(format!("{} is saved without all of its content, which no peer has ever had", pin.cid))
+                    .await;
+                self.incomplete.add(&entry)?;
+            }
             Some(lack) if self.source.is_pinned(pin.cid).await? => {
                 self.job.pin_failed(&pin, lack).await;
                 self.incomplete.add(&entry)?;

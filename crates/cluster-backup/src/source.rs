@@ -28,6 +28,11 @@ pub(crate) trait Source {
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool>;
 
+    /// Whether no peer has ever had all of its content.
+    async fn has_never_arrived(&self, _pin: &Pin) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Reads blocks of a pin.
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found>;
 }
@@ -113,6 +118,10 @@ impl Source for Members {
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool> {
         Ok(self.rpc.call::<Cluster::Requests>(Target::Local, cid).await?.cid().is_some())
+    }
+
+    async fn has_never_arrived(&self, pin: &Pin) -> Result<bool> {
+        Ok(self.rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await?)
     }
 
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found> {

@@ -161,7 +161,7 @@ pub enum TrackerError {
     NotPinned,
 }
 
-/// Why no peers could be chosen for a pin. The message is the reference's.
+/// Why no peers could be chosen for a pin. Each message begins like that of the reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AllocationError {
@@ -176,6 +176,19 @@ pub enum AllocationError {
         /// Maximum number of peers that would be added.
         wanted: i64,
         /// Peers that are available.
+        available: usize,
+    },
+    /// Too few peers have room for the content.
+    #[error(
+        "not enough peers to allocate CID: {needed} more must have room for its {bytes} bytes, and {available} do (see \
+         `ipfs-cluster-ctl du`; collect garbage, add a peer, or ask for fewer copies)"
+    )]
+    NoRoom {
+        /// Peers that are missing to reach the minimum.
+        needed: usize,
+        /// The size of the content.
+        bytes: u64,
+        /// Peers that have room.
         available: usize,
     },
 }

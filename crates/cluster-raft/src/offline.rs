@@ -7,6 +7,7 @@ use crate::types::{LogId, Member, Membership};
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{State, StateRead, edited};
 use cluster_component::errors::StateError;
+use cluster_types::space::SIZE_RECORDS;
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Edit, PeerId, Pin, StateEntry};
 use openraft::CommittedLeaderId;
@@ -119,14 +120,15 @@ impl Pinset {
         self.entries().filter_map(|entry| entry.map(StateEntry::into_pin).transpose())
     }
 
-    /// The records, in the order of their keys.
+    /// The records, in the order of their keys. Those of sizes are left out: the peers find them out again.
     ///
     /// # Errors
     /// When the state cannot be read.
     pub fn records(&self) -> Result<Vec<StateEntry>, StateError> {
         let mut all: BTreeMap<_, _> =
-            self.state.records("")?.into_iter().map(|(key, value)| (key, Some(value))).collect();
+            self.state.records_before(SIZE_RECORDS)?.into_iter().map(|(key, value)| (key, Some(value))).collect();
         all.extend(self.later_records.clone());
+        all.retain(|key, _| key.as_str() < SIZE_RECORDS);
         Ok(all.into_iter().filter_map(|(key, value)| Some(StateEntry::Record(key, value?))).collect())
     }
 

@@ -45,6 +45,8 @@ problem_kinds! {
     MissingShards "missing_shards" Critical;
     /// New pins have no copy, and no blocks are arriving.
     NoCopyYet "no_copy_yet" Degraded;
+    /// Pins have failed, and no peer has ever had their content.
+    NeverArrived "never_arrived" Degraded;
     /// Pins have fewer copies than their minimum.
     TooFewCopies "too_few_copies" Degraded;
     /// Pins have an error at a peer.

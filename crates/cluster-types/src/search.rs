@@ -52,6 +52,8 @@ pub enum PinOrder {
     Newest,
     /// By name, ignoring case; then the newest first.
     Name,
+    /// The largest first, and those without a size last; then the newest first.
+    Size,
 }
 
 /// The state of a peer's search indexes.
@@ -116,7 +118,8 @@ impl PinQuery {
             None | Some("cid") => PinOrder::Cid,
             Some("newest") => PinOrder::Newest,
             Some("name") => PinOrder::Name,
-            Some(other) => return Err(invalid("sort", format!("{other:?} is not one of cid, newest, name"))),
+            Some("size") => PinOrder::Size,
+            Some(other) => return Err(invalid("sort", format!("{other:?} is not one of cid, newest, name, size"))),
         };
         Ok(Self {
             types: PinTypeFilter::ALL,
@@ -158,7 +161,16 @@ impl PinOrder {
     /// Bytes that sort as the pin does in this order. They end with the sort key of its CID.
     #[must_use]
     pub fn position(self, pin: &Pin) -> Vec<u8> {
+        self.position_with(pin, None)
+    }
+
+    /// As [`position`](Self::position), for a pin whose size can be known.
+    #[must_use]
+    pub fn position_with(self, pin: &Pin, size_bytes: Option<u64>) -> Vec<u8> {
         let mut position = Vec::with_capacity(64);
+        if self == Self::Size {
+            position.extend((!size_bytes.map_or(0, |bytes| bytes.saturating_add(1))).to_be_bytes());
+        }
         if self == Self::Name {
             position.extend(name_key(&pin.options.name));
             position.push(0);
@@ -173,7 +185,13 @@ impl PinOrder {
     /// The value of `cursor` that continues a search after this pin.
     #[must_use]
     pub fn cursor(self, pin: &Pin) -> String {
-        BASE64URL_NOPAD.encode(&[&[self as u8][..], &self.position(pin)].concat())
+        self.cursor_with(pin, None)
+    }
+
+    /// As [`cursor`](Self::cursor), for a pin whose size can be known.
+    #[must_use]
+    pub fn cursor_with(self, pin: &Pin, size_bytes: Option<u64>) -> String {
+        BASE64URL_NOPAD.encode(&[&[self as u8][..], &self.position_with(pin, size_bytes)].concat())
     }
 
     fn position_of_cursor(self, cursor: &str) -> Result<Vec<u8>, SearchError> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The records of users. Errors are as [`ClusterError`] says.
 #[async_trait]
 pub trait Accounts: Send + Sync + 'static {
-    /// The records whose keys begin with `prefix`.
+    /// The records whose keys begin with `prefix`. Without one, those of sizes are left out.
     async fn records(&self, prefix: String) -> Result<Records, ClusterError>;
 
     /// Changes records durably, and waits a moment until the members that answer have the change too.

@@ -89,6 +89,22 @@ pub trait Copies: Send + Sync + 'static {
     /// Chooses the peers that are to store the blocks of an add with these options.
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError>;
 
+    /// The size of the content of each pin, if the cluster has recorded it. With `asks_holders`, these say it for the pins
+    /// that have no record yet. By default none is known.
+    async fn sizes(&self, pins: Vec<Pin>, _asks_holders: bool) -> Result<Vec<Option<u64>>, ClusterError> {
+        Ok(vec![None; pins.len()])
+    }
+
+    /// Records that a peer has all content of a pin. By default it does nothing.
+    async fn record_complete(&self, _pin: Pin) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
+    /// Whether it is certain that no peer has ever had all content of a pin. By default it is not.
+    async fn has_never_arrived(&self, _pin: Pin) -> Result<bool, ClusterError> {
+        Ok(false)
+    }
+
     /// Begins an upload or a restore of sharded content.
     fn hold_parts(&self) -> PartsHold;
 

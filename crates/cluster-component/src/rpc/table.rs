@@ -303,6 +303,12 @@ rpc_table! {
         Closed stream Search (PinQuery) -> PinOf = for pins |_c, query| pins.search(query);
         /// The number of pins that match a query.
         Closed unary Count (PinQuery) -> u64 = for pins |_c, query| pins.count(query);
+        /// The sizes of pins. With the flag, holders are asked for those that are not recorded yet.
+        Closed unary PinSizes ((Vec<PinOf>, bool)) -> Vec<Option<u64>> = for _pins |c, (pins, asks)| c.copies.sizes(pins, asks);
+        /// Records that an upload has stored all content of a pin.
+        Closed unary RecordComplete (PinOf) -> () = |c, pin| c.copies.record_complete(pin);
+        /// Whether no peer has ever had the content of a pin.
+        Closed unary HasNeverArrived (PinOf) -> bool = |c, pin| c.copies.has_never_arrived(pin);
         /// The state of the search indexes.
         Closed unary Indexes (()) -> IndexProgress = |c, ()| async move { c.reports.indexes() };
         /// The change feed.

@@ -4,6 +4,7 @@
 //! reference's texts, because clients compare them.
 
 pub mod arrival;
+pub mod complete;
 pub mod derived;
 pub mod digest;
 pub mod expiry;

@@ -168,10 +168,15 @@ pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Ori
             }
             continue;
         }
-        let protected = match peer == rpc.me() {
-            true => rpc.call::<IPFSConnector::PinStoredLocal>(target, pin.clone()).await,
-            false => rpc.call::<IPFSConnector::PinStored>(target, pin.clone()).await,
+        let protecting = async {
+            match peer == rpc.me() {
+                true => rpc.call::<IPFSConnector::PinStoredLocal>(target, pin.clone()).await,
+                false => rpc.call::<IPFSConnector::PinStored>(target, pin.clone()).await,
+            }
         };
+        // Its loss must count as one from the answer on. If this fails, a holder records it later.
+        let (protected, _) =
+            futures::join!(protecting, rpc.call::<Cluster::RecordComplete>(Target::Local, pin.clone()));
         match protected {
             Ok(()) => return Ok(()),
             // Peers of the reference and of earlier versions do not have the call.

@@ -11,6 +11,7 @@ use cluster_component::rpc::{Accounts as AccountsRpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
 use cluster_types::account::{Account, Fact, RecordEdits, Records, Size, USERS};
+use cluster_types::space::SIZE_RECORDS;
 use cluster_types::trash::Removed;
 use cluster_types::user::{Rights, Usage};
 use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId};
@@ -28,7 +29,8 @@ const ASKED_EVERY: Duration = Duration::from_millis(20);
 impl Accounts for MainCluster {
     async fn records(&self, prefix: String) -> Result<Records, ClusterError> {
         let state = Arc::clone(&self.state);
-        Ok(self.reads.run(move || state.records(&prefix)).await.ok_or(ClusterError::Shutdown)??)
+        let read = move || if prefix.is_empty() { state.records_before(SIZE_RECORDS) } else { state.records(&prefix) };
+        Ok(self.reads.run(read).await.ok_or(ClusterError::Shutdown)??)
     }
 
     async fn edit_records(&self, edits: RecordEdits) -> Result<(), ClusterError> {

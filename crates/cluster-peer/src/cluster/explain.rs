@@ -2,10 +2,12 @@
 //! shards.
 
 use super::MainCluster;
+use crate::usage::known;
 use cluster_component::component::Pins;
-use cluster_component::errors::ClusterError;
+use cluster_component::errors::{ClusterError, StateError};
+use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::needed;
-use cluster_types::copies::Counting;
+use cluster_types::copies::{Counting, PeerCopy};
 use cluster_types::explain::explain;
 use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, Placement, TrackerStatus};
 
@@ -14,6 +16,9 @@ impl MainCluster {
         let (mut status, pin) = (self.status(&cid).await?, self.state.get(&cid)?);
         self.add_kept_copies(cid, &mut status).await?;
         let mut explanation = explain(cid, pin.as_ref(), &status);
+        if let Some(pin) = pin.as_ref().filter(|_| explanation.holders == 0) {
+            explanation.summary += self.history_of(pin, &PeerCopy::all(&status))?;
+        }
         if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = pin {
             let shards = match self.shard_pins(&top).await {
                 Ok((shards, missing)) if missing.is_empty() => self.summarize_shards(&shards).await?,
@@ -30,6 +35,19 @@ impl MainCluster {
             explanation.summary = format!("{} At this peer, {denied}.", explanation.summary);
         }
         Ok(explanation)
+    }
+
+    /// Whether the content of a pin without a copy is lost, if that is known.
+    fn history_of(&self, pin: &Pin, copies: &[PeerCopy]) -> Result<&'static str, StateError> {
+        blocking(|| {
+            Ok(if known::has_never_arrived(&*self.state, pin, copies)? {
+                " No peer has ever had all of the content."
+            } else if pin.kind != PinType::Meta && known::size(&*self.state, pin)?.is_some() {
+                " A peer has had all of the content before."
+            } else {
+                ""
+            })
+        })
     }
 
     /// A status asks only the allocated peers. While one of them lacks the content, former holders matter too.

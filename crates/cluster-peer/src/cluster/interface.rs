@@ -219,6 +219,18 @@ impl Copies for MainCluster {
         self.allocate_blocks(pin).await
     }
 
+    async fn sizes(&self, pins: Vec<Pin>, asks_holders: bool) -> Result<Vec<Option<u64>>, ClusterError> {
+        self.sizes_of(&pins, asks_holders).await
+    }
+
+    async fn record_complete(&self, pin: Pin) -> Result<(), ClusterError> {
+        self.record_upload(pin).await
+    }
+
+    async fn has_never_arrived(&self, pin: Pin) -> Result<bool, ClusterError> {
+        self.is_awaited(&pin).await
+    }
+
     fn hold_parts(&self) -> PartsHold {
         self.sharding.hold()
     }

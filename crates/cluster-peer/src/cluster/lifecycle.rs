@@ -38,6 +38,7 @@ impl Component for MainCluster {
             let record = tasks.workers().add("cluster-expire", &self.parts.clock);
             tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring(record));
             self.start_sweep(tasks);
+            self.start_recording_sizes(tasks);
             self.planner.start_releases(tasks);
             self.start_following(tasks);
             self.start_ending_replacements(tasks);

@@ -36,6 +36,7 @@ mod requests;
 mod restore;
 mod search;
 mod sharded;
+mod sizes;
 mod source;
 mod status;
 mod successor;

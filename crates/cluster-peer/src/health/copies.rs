@@ -2,6 +2,7 @@
 //! statuses at the other peers show the rest.
 
 use super::Health;
+use crate::usage::known;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
@@ -46,6 +47,8 @@ pub(super) struct Copies {
     pub(super) below: BelowMinimum,
     /// The pins in `below` that are new, and have no copy although no attempt has failed yet.
     pub(super) awaited: u64,
+    /// The other pins in `below` whose content no peer has ever had.
+    pub(super) never_arrived: u64,
     /// The pins with an error at any peer.
     pub(super) failed: u64,
     pub(super) errors: Vec<Waiting>,
@@ -140,7 +143,8 @@ impl Health {
                     continue;
                 }
                 let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
-                copies.count_missing(&it, found);
+                let has_never_arrived = found == 0 && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;
+                copies.count_missing(&it, found, has_never_arrived);
             }
         }
     }
@@ -171,14 +175,18 @@ impl Copies {
         }
     }
 
-    fn count_missing(&mut self, it: &Incomplete, found: usize) {
+    fn count_missing(&mut self, it: &Incomplete, found: usize, has_never_arrived: bool) {
         // If too few peers are up, the pin is counted already.
         if found < it.needed && it.possible >= it.needed {
             self.below.pins += 1;
             note_oldest(&mut self.below, &it.pin);
         }
         if found == 0 && it.possible > 0 {
-            *if it.is_new { &mut self.awaited } else { &mut self.below.without_copy } += 1;
+            *match (it.is_new, has_never_arrived) {
+                (true, _) => &mut self.awaited,
+                (false, true) => &mut self.never_arrived,
+                (false, false) => &mut self.below.without_copy,
+            } += 1;
         }
     }
 }

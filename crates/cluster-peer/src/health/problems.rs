@@ -74,6 +74,7 @@ impl Health {
             true => "fewer copies than the minimum: no new copies are made because cluster.disable_repinning is set",
             false => "fewer copies than the minimum: new copies will be made if there are enough other peers",
         };
+        let without_copy = below.without_copy + copies.awaited + copies.never_arrived;
         let counts = [
             (
                 ProblemKind::NoCopy,
@@ -85,7 +86,13 @@ impl Health {
                 copies.awaited,
                 "no copy yet, and no blocks are arriving: see `ipfs-cluster-ctl explain CID`",
             ),
-            (ProblemKind::TooFewCopies, below.pins.saturating_sub(below.without_copy + copies.awaited), too_few),
+            (
+                ProblemKind::NeverArrived,
+                copies.never_arrived,
+                "content that has never arrived, so nothing is lost: its owner can provide it or unpin it \
+                 (`ipfs-cluster-ctl explain CID` has the cause)",
+            ),
+            (ProblemKind::TooFewCopies, below.pins.saturating_sub(without_copy), too_few),
             (ProblemKind::PinErrors, copies.failed, "an error: see `ipfs-cluster-ctl explain CID`"),
             (
                 ProblemKind::CrowdedSite,

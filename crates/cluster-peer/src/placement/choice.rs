@@ -2,8 +2,10 @@
 //! order that the allocator gives them.
 
 use super::Planner;
+use crate::usage::known;
 use cluster_component::component::AllocationRequest;
-use cluster_component::errors::{AllocationError, ClusterError};
+use cluster_component::errors::{AllocationError, ClusterError, StateError};
+use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::Facts;
 use cluster_core::allocate::request::Metrics;
 use cluster_core::allocate::room::Room;
@@ -52,6 +54,8 @@ impl Planner {
     /// Chooses the peers for a pin that a client has asked for. `stored` are the allocations that its CID has now.
     pub(crate) fn allocate(&self, choice: &Choice, pin: &Pin, stored: &[PeerId]) -> Result<Vec<PeerId>, ClusterError> {
         let (min, max) = (pin.options.replication_factor_min, pin.options.replication_factor_max);
+        // Former holders of a CID that is not pinned can still have its blocks, and need no room.
+        let bytes = if stored.is_empty() { 0 } else { self.size_of(pin)? };
         let mut assigned = self.assigned.lock();
         assigned.follow(choice);
         let peers = self.sorted(choice, &assigned.room, pin, stored);
@@ -66,10 +70,21 @@ impl Planner {
                 let short = Shortage { needed: number(needed), wanted: number(wanted), available: order.len() };
                 return Err(too_few(short).into());
             }
+            // Peers that are named can have the blocks, as after an upload.
+            let named = pin.options.user_allocations.as_deref().unwrap_or_default();
+            order.retain(|peer| named.contains(peer) || assigned.room.free(peer).is_none_or(|free| free >= bytes));
+            if order.len() < needed {
+                return Err(AllocationError::NoRoom { needed, bytes, available: order.len() }.into());
+            }
         }
         let allocations = conclude(&peers, stored, wanted, &order);
-        assigned.room.assign(stored, &allocations, 0);
+        assigned.room.assign(stored, &allocations, bytes);
         Ok(allocations)
+    }
+
+    /// The size that the cluster has recorded, or 0.
+    pub(super) fn size_of(&self, pin: &Pin) -> Result<u64, StateError> {
+        Ok(blocking(|| known::size(&*self.state, pin))?.unwrap_or(0))
     }
 
     /// The peers that do not hold a pin and could take it, the best first.

@@ -48,7 +48,7 @@ impl<'a> Pass<'a> {
             if self.needs_source && survey.count(&pin.cid, Counting::Readable) == 0 {
                 continue;
             }
-            let bytes = copies::bytes(survey.of(&pin.cid));
+            let bytes = self.planner.size_of(&pin)?.max(copies::bytes(survey.of(&pin.cid)));
             let plan = self.plan(&pin, goal, bytes, &self.held(survey.of(&pin.cid)))?;
             self.room.assign(&pin.allocations, &plan.allocations, bytes);
             plans.push((pin, plan));

@@ -90,10 +90,10 @@ impl Planner {
         let (before, mut planned, mut report) = (pass.room.clone(), Vec::new(), Rebalance::default());
         'pins: while let Some(page) = pinned.next().await {
             for item in page? {
-                let sizes = item.peer_map.values().filter_map(|peer| peer.progress);
-                let bytes = sizes.map(|size| size.bytes).max().unwrap_or(0);
                 let pin = item.cid.map(|cid| self.state.get(&cid)).transpose()?.flatten();
                 let Some(pin) = pin.filter(|pin| !pin.is_everywhere()) else { continue };
+                let reported = item.peer_map.values().filter_map(|peer| Some(peer.progress?.bytes));
+                let bytes = reported.fold(self.size_of(&pin)?, u64::max);
                 let Plan { allocations, .. } = pass.sketch(&pin, Goal::Balance, bytes)?;
                 if allocations == pin.allocations {
                     continue;

@@ -12,6 +12,7 @@ use cluster_types::account::Size;
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinProgress};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
 
 /// The room of a fetch. It goes on while it fits into the quota of any of its tenants.
@@ -28,6 +29,20 @@ struct Allowance {
 #[async_trait]
 impl Quota for Sizes {
     async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError> {
+        let bytes = Arc::new(AtomicU64::new(0));
+        let noted = Arc::clone(&bytes);
+        let sink = move |now: PinProgress| {
+            noted.store(now.bytes, Ordering::Relaxed);
+            progress(now);
+        };
+        self.fetch_for_owners(pin, Arc::new(sink)).await?;
+        self.note_complete(pin, bytes.load(Ordering::Relaxed));
+        Ok(())
+    }
+}
+
+impl Sizes {
+    async fn fetch_for_owners(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError> {
         let unavailable = |error: ClusterError| ConnectorError::Unavailable(error.to_string());
         let allowance = || blocking(|| self.allowance(pin.cid)).map_err(unavailable);
         if self.has_users().map_err(|error| unavailable(error.into()))?
@@ -45,9 +60,7 @@ impl Quota for Sizes {
         }
         self.connector.pin(pin, Some(progress)).await
     }
-}
 
-impl Sizes {
     /// `None` if the size is known, or if somebody wants all of the content who has no quota of bytes.
     fn allowance(&self, cid: Cid) -> Result<Option<Arc<Allowance>>, ClusterError> {
         let mut tenants = Vec::new();

@@ -1,5 +1,6 @@
 //! The usage of each owner at this peer, and the room that is reserved for requests, uploads and fetches under way.
 
+use super::known;
 use cluster_component::PAGE_MAX;
 use cluster_component::component::StateRead;
 use cluster_component::errors::{ClusterError, StateError};
@@ -120,7 +121,7 @@ impl Ledger {
             let stored = Charge::load(&*self.store, &cid)?;
             let charge = match self.state.requests(&cid) {
                 Err(StateError::Damaged { .. }) => continue,
-                requests => Charge::of(&requests?, stored.size.max(size)),
+                requests => self.charge(&requests?, stored.size.max(size))?,
             };
             if charge != stored {
                 self.add(&mut totals, &stored, -1);
@@ -139,6 +140,22 @@ impl Ledger {
             self.has_work.notify_one();
         }
         Ok(())
+    }
+
+    /// `counted` is what this peer knows apart from the records of the cluster.
+    fn charge(&self, requests: &Requests, counted: Size) -> Result<Charge, StateError> {
+        let mut charge = Charge::of(requests, counted);
+        if let Some(pin) = requests.pin().filter(|_| charge.lacks_size())
+            && let Some(bytes) = known::size(&*self.state, &pin)?
+        {
+            charge.size = Size { is_complete: true, bytes };
+        }
+        Ok(charge)
+    }
+
+    /// Call this when the cluster has recorded sizes.
+    pub(crate) fn note_sizes(&self) {
+        self.has_work.notify_one();
     }
 
     fn add(&self, totals: &mut BTreeMap<Owner, Used>, charge: &Charge, sign: i64) {

@@ -1,19 +1,20 @@
-//! Finds out the sizes of content that users have pinned by its CID. A holder measures its copy, and the others ask it.
+//! Counts the sizes of content that users have pinned by its CID. Until the cluster has recorded one, the holders say how
+//! much they have fetched.
 
-use super::Ledger;
+use super::{Ledger, Queue};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::{Consensus, IpfsConnector, StateRead};
 use cluster_component::errors::{ClusterError, ConnectorError, StateError};
 use cluster_component::ports::{Clock, in_time, sleep};
-use cluster_component::rpc::{Accounts, PinTracker, Rpc, Target};
+use cluster_component::rpc::{Accounts, Rpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::feed::{keys::UNSIZED, usage};
 use cluster_types::account::{HAS_USERS, NO_USERS_FOR, Size};
 use cluster_types::store::Datastore;
-use cluster_types::{Cid, PeerId, Pin, PinProgress, TrackerStatus};
+use cluster_types::{Cid, PeerId, Pin, PinProgress};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,12 +47,26 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
 }
 
+/// The content of a pin has become complete.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Completion {
+    pub(crate) cid: Cid,
+    pub(crate) max_depth: i32,
+    pub(crate) bytes: Option<u64>,
+    /// By the steady clock.
+    pub(crate) at: Duration,
+    /// When it is looked at next.
+    pub(crate) due_at: Duration,
+}
+
 /// Knows how large the content of users is, and holds their pins to their quotas.
 #[allow(missing_debug_implementations)] // As for its parts.
 pub struct Sizes {
     pub(super) ledger: Arc<Ledger>,
     pub(super) state: Arc<dyn StateRead>,
     pub(super) connector: Arc<dyn IpfsConnector>,
+    /// The main component records them.
+    pub(crate) completions: Queue<Completion>,
     consensus: Arc<dyn Consensus>,
     rpc: Rpc,
     clock: Arc<dyn Clock>,
@@ -65,11 +80,26 @@ impl Sizes {
     pub fn new(Parts { rpc, consensus, connector, store, clock }: Parts) -> Self {
         let state = consensus.state();
         let ledger = Arc::new(Ledger::new(Arc::clone(&state), store));
-        Self { ledger, state, connector, consensus, rpc, clock, has_users: Default::default() }
+        Self {
+            ledger,
+            state,
+            connector,
+            completions: Queue::default(),
+            consensus,
+            rpc,
+            clock,
+            has_users: Default::default(),
+        }
     }
 
     pub(crate) fn ledger(&self) -> Arc<Ledger> {
         Arc::clone(&self.ledger)
+    }
+
+    /// `bytes` is 0 if they are not known.
+    pub(crate) fn note_complete(&self, pin: &Pin, bytes: u64) {
+        let (at, bytes) = (self.clock.now().mono, Some(bytes).filter(|bytes| *bytes > 0));
+        self.completions.push(Completion { cid: pin.cid, max_depth: pin.max_depth, bytes, at, due_at: at });
     }
 
     /// Without users there are no quotas, and no pin must read its requests for them.
@@ -95,26 +125,20 @@ impl Sizes {
         let mut after = None;
         loop {
             let cids = usage::cids(&*self.ledger.store, UNSIZED, after.as_ref(), ASKED_AT_ONCE)?;
-            // Measuring can read a whole copy, so a cluster that has no users of its own does without.
-            if cids.is_empty() || !self.has_users()? {
-                return Ok(cids.is_empty() && after.is_none());
+            if cids.is_empty() {
+                return Ok(after.is_none());
             }
+            blocking(|| self.ledger.count(cids.iter().map(|cid| (*cid, Size::default()))))?;
             let pins: Vec<Pin> = blocking(|| cids.iter().filter_map(|cid| self.state.get(cid).ok()?).collect());
-            let sizes = self.ask(&pins, |pin, peer| !pin.is_remote_to(peer)).await?;
-            let is_left = |pin: &Pin| {
-                !sizes.get(&pin.cid).is_some_and(|size| size.is_complete) && !pin.is_remote_to(&self.rpc.me())
-            };
-            self.measure_copies(pins.into_iter().filter(is_left).collect()).await?;
+            if self.has_users()? {
+                self.ask(&pins, |pin, peer| !pin.is_remote_to(peer)).await?;
+            }
             after = cids.last().copied();
         }
     }
 
     /// Asks the chosen members about each pin, and counts what they know.
-    pub(super) async fn ask(
-        &self,
-        pins: &[Pin],
-        is_asked: fn(&Pin, &PeerId) -> bool,
-    ) -> Result<BTreeMap<Cid, Size>, StateError> {
+    pub(super) async fn ask(&self, pins: &[Pin], is_asked: fn(&Pin, &PeerId) -> bool) -> Result<(), StateError> {
         let members = self.consensus.peers().await.unwrap_or_default().into_iter();
         let asked =
             members.filter(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer)).map(|peer| async move {
@@ -127,24 +151,11 @@ impl Sizes {
         for (cid, size) in join_all(asked).await.into_iter().flatten().flatten() {
             sizes.entry(cid).and_modify(|known| *known = size.max(*known)).or_insert(size);
         }
-        blocking(|| self.ledger.count(sizes.clone())).map(|()| sizes)
-    }
-
-    async fn measure_copies(&self, pins: Vec<Pin>) -> Result<(), ClusterError> {
-        let statuses =
-            self.rpc.call::<PinTracker::Statuses>(Target::Local, pins.iter().map(|pin| pin.cid).collect()).await?;
-        for (pin, at) in pins.iter().zip(statuses) {
-            if at.status.status == TrackerStatus::PINNED
-                && let Ok(size) = self.measure(pin, at.status.progress).await
-            {
-                blocking(|| self.ledger.count([(pin.cid, size)]))?;
-            }
-        }
-        Ok(())
+        blocking(|| self.ledger.count(sizes))
     }
 
     /// The size of a copy that the daemon has pinned. It is read only if the daemon has reported no bytes.
-    pub(super) async fn measure(&self, pin: &Pin, reported: Option<PinProgress>) -> Result<Size, ConnectorError> {
+    pub(crate) async fn measure(&self, pin: &Pin, reported: Option<PinProgress>) -> Result<Size, ConnectorError> {
         if let Some(PinProgress { bytes: bytes @ 1.., .. }) = reported {
             return Ok(Size { is_complete: true, bytes });
         }

@@ -119,6 +119,7 @@ impl MainCluster {
         };
         let parts = sharded::parts(root.whole, &root.shards, &root.pin.options).map(with_known).collect();
         let pins = self.request_parts(root.whole, parts, hold).await?;
+        self.parts.sizes.note_complete(&root.pin, 0);
         self.release_shared(pins.iter().map(|pin| pin.cid).collect()).await;
         if let Some(earlier) = root.earlier {
             self.finish_unpinned(earlier).await;

@@ -9,7 +9,6 @@ use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::rpc::Caller;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
-use cluster_types::copies;
 use cluster_types::follow::KEY_PREFIX;
 use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests};
 use futures::FutureExt;
@@ -91,7 +90,7 @@ impl TenantView {
             ));
         }
         let known = Charge::of(&requests, known).size;
-        let size = if known.is_complete { known } else { size.max(known).max(self.size_at_holders(&requests).await?) };
+        let size = if known.is_complete { known } else { size.max(known).max(self.size_in_cluster(&requests).await?) };
 
         let hold = rights
             .filter(has_quota)
@@ -127,13 +126,13 @@ impl TenantView {
         Ok(())
     }
 
-    /// The size of content that the cluster has already, if a holder reports it.
-    async fn size_at_holders(&self, requests: &Requests) -> Result<Size, ClusterError> {
+    /// The size of content that the cluster has already.
+    async fn size_in_cluster(&self, requests: &Requests) -> Result<Size, ClusterError> {
         let is_whole = |pin: &Pin| pin.kind == PinType::Data && pin.options.mode == PinMode::Recursive;
         let Some(pin) = requests.pin().filter(|_| requests.by_owner.values().all(is_whole)) else {
             return Ok(Size::default());
         };
-        let bytes = copies::bytes(&self.cluster.copies_of(&pin).await?);
+        let bytes = self.cluster.sizes_of(&[pin], true).await?.into_iter().flatten().sum();
         Ok(Size { is_complete: bytes > 0, bytes })
     }
 

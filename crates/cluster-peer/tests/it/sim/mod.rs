@@ -28,6 +28,7 @@ mod replacements;
 mod requests;
 mod scenarios;
 mod shards;
+mod sizes;
 mod trash;
 mod uploads;
 mod waits;

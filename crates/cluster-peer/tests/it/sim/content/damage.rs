@@ -137,8 +137,8 @@ impl World {
         self.note(format!("at {number}, {what}"));
     }
 
-    fn says_ok(&self, number: usize) -> bool {
-        self.cluster.ask(number, |cluster| cluster.health()).is_ok_and(|health| health.status == Condition::Ok)
+    fn says(&self, number: usize, condition: Condition) -> bool {
+        self.cluster.ask(number, |cluster| cluster.health()).is_ok_and(|health| health.status == condition)
     }
 
     fn check_absent_disks(&self) -> Result<(), String> {
@@ -149,7 +149,13 @@ impl World {
         };
         // A peer that has left runs a moment longer. Its disk is none of the cluster's.
         let is_member = |number: &usize| self.cluster.members(*number).contains(&self.cluster.id(*number));
-        match self.running().into_iter().filter(is_away).filter(is_member).find(|number| self.says_ok(*number)) {
+        match self
+            .running()
+            .into_iter()
+            .filter(is_away)
+            .filter(is_member)
+            .find(|number| self.says(*number, Condition::Ok))
+        {
             Some(number) => Err(self.with_history(&format!("{number} says ok, but its disk is away"))),
             None => Ok(()),
         }
@@ -176,15 +182,19 @@ impl World {
         Ok(())
     }
 
-    /// The first item that fewer peers can read than its minimum.
-    fn unreadable(&self) -> Option<String> {
-        let reads = |number: &usize, item: &Item| match &self.cluster.peers[*number].node {
+    /// How many peers can read an item.
+    fn copies_of(&self, item: &Item) -> usize {
+        let reads = |number: &usize| match &self.cluster.peers[*number].node {
             Some(node) => node.has(&item.blocks) == Some(true),
             None => self.cluster.peers[*number].daemon.world().has_whole(&item.cid),
         };
-        let copies = |item: &Item| self.running().iter().filter(|number| reads(number, item)).count();
-        let at = self.items.iter().position(|item| copies(item) < item.needed)?;
-        Some(format!("content {at} is readable at {} peers", copies(&self.items[at])))
+        self.running().into_iter().filter(reads).count()
+    }
+
+    /// The first item that fewer peers can read than its minimum.
+    fn unreadable(&self) -> Option<String> {
+        let at = self.items.iter().position(|item| self.copies_of(item) < item.needed)?;
+        Some(format!("content {at} is readable at {} peers", self.copies_of(&self.items[at])))
     }
 
     fn live_with_damage(&mut self) -> Result<(), String> {
@@ -209,7 +219,11 @@ impl World {
         let until = self.cluster.scheduler.now() + HEALING_MAX;
         loop {
             // Health comes first: a read makes a peer notice damage.
-            let says_ok = self.running().into_iter().find(|number| self.says_ok(*number));
+            let [says_ok, says_critical] = [Condition::Ok, Condition::Critical]
+                .map(|condition| self.running().into_iter().find(|number| self.says(*number, condition)));
+            if let Some(number) = says_critical.filter(|_| self.items.iter().all(|item| self.copies_of(item) > 0)) {
+                return Err(self.with_history(&format!("{number} says critical, but all content is readable")));
+            }
             match (self.unreadable(), says_ok) {
                 (None, _) => return Ok(()),
                 (Some(what), Some(number)) => return Err(self.with_history(&format!("{number} says ok, but {what}"))),

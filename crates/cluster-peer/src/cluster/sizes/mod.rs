@@ -1,0 +1,117 @@
+//! Keeps the records of which content was ever complete, and of its size. `recording` writes them when a copy at this
+//! peer becomes complete. `catching_up` finds those that are missing or left over, and measures copies.
+
+mod catching_up;
+mod recording;
+
+use super::MainCluster;
+use crate::census::{Asked, Question, Tally};
+use crate::usage::{Queue, known};
+use cluster_component::backoff::Backoff;
+use cluster_component::component::Reports;
+use cluster_component::errors::{ClusterError, StateError};
+use cluster_component::tasks::{TaskScope, blocking};
+use cluster_core::pinset::complete::{self, Complete};
+use cluster_types::copies;
+use cluster_types::{Edit, PeerId, Pin};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// So many records share a write, which changes of the pinset wait for.
+const WRITTEN_AT_ONCE: usize = 500;
+
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+impl MainCluster {
+    pub(super) fn start_recording_sizes(self: &Arc<Self>, tasks: &TaskScope) {
+        let unmeasured = Arc::<Queue<_>>::default();
+        let recording = recording::Recording::new(Arc::clone(self), Arc::clone(&unmeasured));
+        tasks.spawn_worker("cluster-complete", &self.parts.clock, RETRIES, Box::new(recording));
+        let catching_up = catching_up::CatchingUp::new(Arc::clone(self), unmeasured);
+        tasks.spawn_worker("cluster-sizes", &self.parts.clock, RETRIES, Box::new(catching_up));
+    }
+
+    /// The size of each pin. If `asks`, the holders are asked about those that have no record yet.
+    pub(super) async fn sizes_of(&self, pins: &[Pin], asks: bool) -> Result<Vec<Option<u64>>, ClusterError> {
+        let records = self.records_of(pins)?;
+        let unrecorded = pins.iter().zip(&records).filter(|(_, record)| asks && record.is_none());
+        let tally = self.ask_holders(unrecorded.map(|(pin, _)| pin)).await?;
+        let size = |(pin, record): (&Pin, Option<Complete>)| match record {
+            Some(complete) => complete.bytes,
+            None => Some(copies::bytes(tally.of(&pin.cid))).filter(|bytes| *bytes > 0),
+        };
+        Ok(pins.iter().zip(records).map(size).collect())
+    }
+
+    /// Whether no peer has ever had the content of a pin.
+    pub(super) async fn is_awaited(&self, pin: &Pin) -> Result<bool, ClusterError> {
+        let tally = self.ask_holders([pin]).await?;
+        Ok(blocking(|| known::has_never_arrived(&*self.state, pin, tally.of(&pin.cid)))?)
+    }
+
+    /// Parts of sharded content count as complete without a record.
+    pub(super) async fn record_upload(&self, pin: Pin) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        if pin.kind.is_part() { Ok(()) } else { self.record(vec![(pin, Complete::default())]).await }
+    }
+
+    fn records_of(&self, pins: &[Pin]) -> Result<Vec<Option<Complete>>, StateError> {
+        blocking(|| pins.iter().map(|pin| known::record(&*self.state, pin)).collect())
+    }
+
+    /// Asks the present peers that should hold each pin. Of those that hold every pin, followers are left out.
+    async fn ask_holders<'a>(&self, pins: impl IntoIterator<Item = &'a Pin>) -> Result<Tally, ClusterError> {
+        let present = self.roster.present().await?;
+        let mut asked = Asked::new();
+        for pin in pins {
+            let holds = |peer: &&PeerId| match pin.is_everywhere() {
+                true => self.roster.is_voter(peer),
+                false => pin.allocations.contains(peer),
+            };
+            present.iter().filter(holds).for_each(|peer| asked.entry(*peer).or_default().push(pin.cid));
+        }
+        Ok(self.census.take(Question::Status, asked).await)
+    }
+
+    /// Whether this peer can change records, and knows those that exist.
+    fn can_record(&self) -> bool {
+        self.check_ready().is_ok() && self.pin_log.check_writable().is_ok()
+    }
+
+    /// The members that can write records now.
+    async fn recorders(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let mut present = self.roster.present().await?;
+        present.retain(|peer| self.roster.is_voter(peer));
+        Ok(present)
+    }
+
+    /// How many of these members write the record of a pin before this peer does. Holders come first.
+    fn turn(&self, pin: &Pin, recorders: &BTreeSet<PeerId>) -> u32 {
+        let me = self.parts.rpc.me();
+        let holders = pin.allocations.iter().filter(|peer| recorders.contains(peer));
+        let others = recorders.iter().filter(|peer| !pin.allocations.contains(peer));
+        holders.chain(others).take_while(|peer| **peer != me).map(|_| 1).sum()
+    }
+
+    /// Writes those of these records that say more than the present ones.
+    async fn record(&self, found: Vec<(Pin, Complete)>) -> Result<(), ClusterError> {
+        for group in found.chunks(WRITTEN_AT_ONCE) {
+            let news = |(pin, complete): &(Pin, Complete)| {
+                let is_new =
+                    known::record(&*self.state, pin)?.is_none_or(|known| known.bytes.is_none() && known < *complete);
+                Ok(complete::key(pin).filter(|_| is_new).map(|key| complete.edit(key)))
+            };
+            let edits: Result<Vec<Edit>, StateError> =
+                blocking(|| group.iter().filter_map(|found| news(found).transpose()).collect());
+            match edits? {
+                edits if edits.is_empty() => {}
+                edits => {
+                    self.parts.consensus.log_edits(edits).await?;
+                    self.ledger.note_sizes();
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,24 @@
+//! Reads what the cluster has recorded about the content of pins. The records are in `cluster_core::pinset::complete`.
+
+use cluster_component::component::StateRead;
+use cluster_component::errors::StateError;
+use cluster_core::pinset::complete::{self, Complete};
+use cluster_types::Pin;
+use cluster_types::copies::PeerCopy;
+
+/// The record for the content of a pin.
+pub(crate) fn record(state: &dyn StateRead, pin: &Pin) -> Result<Option<Complete>, StateError> {
+    let Some(key) = complete::key(pin) else { return Ok(None) };
+    Ok(state.record(&key)?.map(|value| Complete::read(&value)))
+}
+
+pub(crate) fn size(state: &dyn StateRead, pin: &Pin) -> Result<Option<u64>, StateError> {
+    Ok(record(state, pin)?.and_then(|complete| complete.bytes))
+}
+
+/// Whether no peer has ever had all content of a pin. `copies` are the answers of the peers that should hold it.
+pub(crate) fn has_never_arrived(state: &dyn StateRead, pin: &Pin, copies: &[PeerCopy]) -> Result<bool, StateError> {
+    Ok(complete::is_still_awaited(copies)
+        && record(state, pin)?.is_none()
+        && !complete::is_assumed(pin, state.record(complete::SINCE)?.as_deref()))
+}

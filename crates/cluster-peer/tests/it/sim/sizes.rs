@@ -1,0 +1,147 @@
+//! What the cluster records about complete content and its size, and what follows from that.
+
+use super::cluster::{Cluster, cid, copies};
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::{Copies as _, Pins as _, Reports as _};
+use cluster_component::errors::{AllocationError, ClusterError};
+use cluster_core::pinset::complete::{self, Complete};
+use cluster_types::integrity::CheckResult;
+use cluster_types::problem::ProblemKind;
+use cluster_types::{Condition, Edit, Pin, RepoStat};
+use futures::TryStreamExt;
+
+/// The size that the simulated daemons report.
+const REPORTED: u64 = 1;
+
+fn clusters() -> impl Iterator<Item = Cluster> {
+    [Some(founded_by(3)), None].into_iter().map(|raft| {
+        println!("raft: {}", raft.is_some());
+        Cluster::of(3, &Setup { raft, repins: false, ..setup(1, 1) })
+    })
+}
+
+impl Cluster {
+    /// The size that each peer knows.
+    fn sizes(&self, item: u8) -> Vec<Option<u64>> {
+        let pin = Pin::new(cid(item), copies(1));
+        let size = |number| {
+            let pins = vec![pin.clone()];
+            self.ask(number, |c| async move { c.sizes(pins, false).await }).expect("read")[0]
+        };
+        (0..self.peers.len()).map(size).collect()
+    }
+
+    fn make_unavailable(&self, item: u8) {
+        for peer in &self.peers {
+            peer.daemon.world().unpinnable.insert(cid(item), "not found".into());
+        }
+    }
+
+    fn verdict(&self) -> (Condition, bool) {
+        let diagnosis = self.ask(2, |c| c.diagnosis()).expect("a report");
+        (diagnosis.health.status, diagnosis.problems.iter().any(|problem| problem.kind == ProblemKind::NeverArrived))
+    }
+
+    fn edit_records(&self, edits: Vec<Edit>) {
+        let consensus = self.peers[0].consensus();
+        self.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+    }
+
+    /// Leaves the cluster as an earlier version has written it.
+    fn remove_records(&self) {
+        let records = self.peers[0].consensus().state().records("~").expect("read");
+        self.edit_records(records.into_keys().map(|key| Edit::Record(key, None)).collect());
+    }
+}
+
+#[test]
+fn every_peer_knows_the_size_until_the_cid_is_unpinned() {
+    for cluster in clusters() {
+        let pin = cluster.pin(0, 1);
+        cluster.run(10);
+        assert_eq!(cluster.sizes(1), [Some(REPORTED); 3]);
+        assert_eq!(cluster.stored(1, 1).map(|stored| stored.allocations), Some(pin.allocations));
+
+        cluster.ask(1, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+        cluster.run(150);
+
+        assert_eq!((cluster.sizes(1), cluster.stored(2, 1)), (vec![None; 3], None));
+    }
+}
+
+#[test]
+fn content_that_is_lost_is_critical_and_content_that_has_never_arrived_is_not() {
+    for cluster in clusters() {
+        cluster.make_unavailable(2);
+        cluster.pin(0, 2);
+        cluster.run(300);
+        assert_eq!(cluster.verdict(), (Condition::Degraded, true));
+
+        cluster.pin_at(0, 1, cluster.id(1));
+        cluster.run(10);
+        cluster.make_unavailable(1);
+        cluster.peers[1].daemon.replace();
+        // A new request does not make the loss a new pin.
+        cluster.pin_at(0, 1, cluster.id(1));
+        cluster.run(1_000);
+
+        assert_eq!(cluster.verdict(), (Condition::Critical, true));
+    }
+}
+
+#[test]
+fn pins_from_before_the_records_count_as_complete_and_get_their_sizes() {
+    for mut cluster in clusters() {
+        cluster.make_unavailable(2);
+        [1, 2].into_iter().for_each(|item| drop(cluster.pin(0, item)));
+        cluster.run(30);
+        cluster.remove_records();
+        cluster.run(2);
+        assert_eq!((cluster.sizes(1), cluster.verdict()), (vec![None; 3], (Condition::Critical, false)));
+
+        cluster.crash(0);
+        cluster.change(0, super::peer::Peer::start);
+        cluster.run(300);
+        cluster.pin(0, 2);
+        cluster.run(300);
+
+        assert_eq!((cluster.sizes(1), cluster.verdict()), (vec![Some(REPORTED); 3], (Condition::Critical, false)));
+    }
+}
+
+#[test]
+fn further_copies_go_only_to_peers_with_room_for_them() {
+    for cluster in clusters() {
+        let key = complete::key(&cluster.pin_at(0, 1, cluster.id(0))).expect("a key");
+        cluster.run(10);
+        cluster.edit_records(vec![Complete { bytes: Some(2_000) }.edit(key)]);
+        for (peer, storage_max) in cluster.peers.iter().zip([1_000, 1_999, 2_000]) {
+            peer.daemon.world().repo = RepoStat { repo_size: 0, storage_max };
+        }
+        cluster.run(60);
+        let raise = |count| cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(1), copies(count))).await });
+
+        assert!(matches!(raise(3), Err(ClusterError::Allocation(AllocationError::NoRoom { bytes: 2_000, .. }))));
+        assert_eq!(raise(2).expect("pinned").allocations, [cluster.id(0), cluster.id(2)]);
+    }
+}
+
+#[test]
+fn a_check_finds_a_copy_missing_that_is_fetched_while_no_peer_has_the_content() {
+    let cluster = Cluster::of(2, &setup(2, 2));
+    let results = || {
+        let reports = cluster.ask(0, |c| c.verify(Some(cid(1))).try_concat()).expect("reports");
+        [CheckResult::Pending, CheckResult::Missing]
+            .map(|result| reports.iter().filter(|it| it.result == result).count())
+    };
+    cluster.peers.iter().for_each(|peer| peer.daemon.hold(cid(1)));
+    cluster.pin(0, 1);
+    cluster.run(5);
+    assert_eq!(results(), [0, 2]);
+
+    cluster.peers[0].daemon.let_go(&cid(1));
+    cluster.run(5);
+
+    assert_eq!(results(), [1, 0]);
+}
