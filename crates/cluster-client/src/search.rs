@@ -4,6 +4,7 @@ use crate::calls::escape;
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
 use crate::stream::{Values, values_of};
+use cluster_types::space::{SizedPin, SpaceReport};
 use cluster_types::{GlobalPinInfo, Pin};
 use futures::TryStreamExt;
 use serde::de::DeserializeOwned;
@@ -24,6 +25,36 @@ impl Client {
     /// See [`ClientError`]. A peer that cannot search is an error, too: it would return all pins.
     pub async fn search(&self, parameters: &[(String, String)]) -> Result<Page<Pin>, ClientError> {
         self.page("/allocations?count=false", parameters).await
+    }
+
+    /// As [`search`](Self::search), with the sizes. A peer of an earlier version knows none.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn search_sized(&self, parameters: &[(String, String)]) -> Result<Page<SizedPin>, ClientError> {
+        self.page("/allocations?sizes=true&count=false", parameters).await
+    }
+
+    /// As [`allocations_named`](Self::allocations_named), with the sizes. `name` is the name and how it is compared. Peers of
+    /// the reference and of earlier versions know no sizes.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn allocations_sized(
+        &self,
+        filter: &str,
+        name: Option<(&str, &str)>,
+    ) -> Result<Values<SizedPin>, ClientError> {
+        let name = name.map(|(name, how)| format!("&name={}&match={}", escape(name), escape(how))).unwrap_or_default();
+        self.list(Ask::get(format!("/allocations?filter={}{name}&sizes=true", escape(filter)))).await
+    }
+
+    /// Returns what uses the space of the members.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn space_report(&self) -> Result<SpaceReport, ClientError> {
+        self.object(Ask::get("/du")).await
     }
 
     /// Returns the statuses of the pins that match.

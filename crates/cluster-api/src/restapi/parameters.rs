@@ -136,6 +136,7 @@ pub(super) mod search {
         text("status", "Only pins with one of these statuses at some peer, separated by commas");
     pub(crate) const SIZE_MIN: Parameter<Integer> = integer("size-min", 0, u64::MAX, SIZE);
     pub(crate) const SIZE_MAX: Parameter<Integer> = integer("size-max", 0, u64::MAX, SIZE);
+    pub(crate) const SIZES: Parameter<Boolean> = flag("sizes", "Add the field `size_bytes` to each pin");
     pub(crate) const LIMIT: Parameter<Integer> = integer("limit", 1, LIMIT_MAX as u64, "The size of a page");
     pub(crate) const COUNT: Parameter<Boolean> =
         flag("count", "Return only the number of results, in the field `count`");
@@ -165,13 +166,13 @@ pub(super) mod search {
         &STATUS,
         &SIZE_MIN,
         &SIZE_MAX,
-        &Parameter::new("sort", OneOf(&["cid", "newest", "name"]), "The order of the results"),
+        &Parameter::new("sort", OneOf(&["cid", "newest", "name", "size"]), "The order of the results"),
         &LIMIT,
         &text("cursor", "The header `X-Next-Cursor` of the previous page"),
         &COUNT,
     ];
 
-    pub(crate) const PINS: Group = &[&FILTER, &LOCAL, &REQUESTS];
+    pub(crate) const PINS: Group = &[&FILTER, &LOCAL, &REQUESTS, &SIZES];
     pub(crate) const STATUSES: Group = &[&LOCAL, &FILTER, &CIDS];
 }
 

@@ -6,7 +6,6 @@ use super::parameters::peer::{FORMAT, STOP};
 use super::query;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::ports::in_time;
-use cluster_component::rpc::IPFSConnector;
 use cluster_component::rpc::{Cluster, Consensus, PeerMonitor, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::rebalance::RebalanceOrder;
@@ -23,7 +22,7 @@ use std::time::Duration;
 const BODY_MAX: usize = 64 * 1024;
 
 /// A member that takes longer has no latency in the answer.
-const LATENCY_MAX: Duration = Duration::from_secs(3);
+pub(super) const LATENCY_MAX: Duration = Duration::from_secs(3);
 
 pub(super) async fn id(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::ID>(Target::Local, ()).await)
@@ -177,25 +176,4 @@ pub(super) async fn repo_gc(api: &RestApi, request: &ApiRequest) -> Answer {
     }
     let local = api.rpc.call::<Cluster::RepoGCLocal>(Target::Local, ()).await;
     answer::object(local.map(|gc| GlobalRepoGc { peer_map: BTreeMap::from([(gc.peer, gc)]) }))
-}
-
-/// The used and the total space of each member, and its release; `null` for one that does not answer.
-pub(super) async fn space(api: &RestApi) -> Answer {
-    let ask = async |peer: PeerId| {
-        let answers = async {
-            let stat = api.rpc.call::<IPFSConnector::RepoStat>(Target::Peer(peer), ()).await.ok()?;
-            let release = api
-                .rpc
-                .call::<Cluster::Release>(Target::Peer(peer), ())
-                .await
-                .map(|release| release.version)
-                .unwrap_or_default();
-            Some(serde_json::json!({"used_bytes": stat.repo_size, "total_bytes": stat.storage_max, "release": release}))
-        };
-        (peer.to_string(), in_time(&*api.clock, LATENCY_MAX, answers).await.flatten())
-    };
-    match api.rpc.call::<Consensus::Peers>(Target::Local, ()).await {
-        Ok(members) => answer::object(Ok(BTreeMap::from_iter(join_all(members.into_iter().map(ask)).await))),
-        Err(error) => answer::failure(&error),
-    }
 }

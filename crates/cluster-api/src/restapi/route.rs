@@ -23,6 +23,7 @@ table::routes! {
     Password: POST [Is("password")] READ_OWN,
     Usage: GET [Is("usage")] READ_OWN,
     Space: GET [Is("health"), Is("space")] READ,
+    Du: GET [Is("du")] READ,
     Trash: GET [Is("trash")] READ_OWN only [trash::CONDITIONS, trash::LIST],
     Restore: POST [Is("trash"), Is("restore")] PIN_OWN only [trash::RESTORE, trash::CONDITIONS],
     PinSet: POST [Is("allocations"), Any, Is("options")] PIN_OWN takes [pin::CHANGE],

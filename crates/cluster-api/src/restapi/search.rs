@@ -1,12 +1,12 @@
 //! Searches with `GET /allocations` and `GET /pins`.
 //!
-//! This peer's indexes answer conditions about the pin itself. Status and size are known only to the holders. For a
-//! rare status, the members list their pins with it, and these are filtered and sorted here; otherwise each result is
-//! checked.
+//! This peer's indexes answer conditions about the pin itself. Sizes are looked up for each result, and sorted here. The
+//! status is known only to the holders. For a rare one, the members list their pins with it, and these are filtered and
+//! sorted here; otherwise each result is checked.
 
 use super::answer::{self, Answer};
 use super::parameters::LOCAL;
-use super::parameters::search::{CONDITIONS, COUNT, LIMIT, LIMIT_MAX, SEARCH, SIZE_MAX, SIZE_MIN, STATUS};
+use super::parameters::search::{CONDITIONS, COUNT, LIMIT, LIMIT_MAX, SEARCH, SIZE_MAX, SIZE_MIN, SIZES, STATUS};
 use super::pins::{global, status_one, write_global, write_pin};
 use super::query::Pairs;
 use super::service::{ApiRequest, RestApi};
@@ -30,8 +30,13 @@ const STATUS_AT_ONCE: usize = 32;
 /// The statuses that nearly all pins have at some peer.
 const COMMON: TrackerStatus = TrackerStatus(TrackerStatus::PINNED.0 | TrackerStatus::REMOTE.0);
 
-/// A pin, and its status if that is needed.
-type Found = (Pin, GlobalPinInfo);
+/// A pin, with its status and its size if those are needed.
+struct Found {
+    pin: Pin,
+    info: GlobalPinInfo,
+    size_bytes: Option<u64>,
+}
+
 type Results = BoxStream<'static, Result<Found, RpcError>>;
 
 #[derive(Clone)]
@@ -42,22 +47,25 @@ struct Search {
     size_bytes: Option<RangeInclusive<u64>>,
     is_local: bool,
     shows_status: bool,
+    shows_size: bool,
     only_counts: bool,
     limit: Option<usize>,
 }
 
 pub(super) fn is_asked(pairs: &Pairs) -> bool {
-    let is_of_search = |name: &str| CONDITIONS.iter().chain(SEARCH).any(|parameter| parameter.name == name);
+    let is_of_search =
+        |name: &str| CONDITIONS.iter().chain(SEARCH).any(|parameter| parameter.name == name) || name == SIZES.name;
     pairs
         .iter()
         .any(|(name, value)| name == "name" || name.starts_with("meta-") || (!value.is_empty() && is_of_search(name)))
 }
 
 pub(super) async fn pins(api: &RestApi, request: &ApiRequest, types: PinTypeFilter) -> Answer {
-    match Search::read(api, &request.query) {
-        Ok(mut search) => {
+    match Search::read(api, &request.query).and_then(|search| Ok((search, SIZES.read(&request.query)?))) {
+        Ok((mut search, shows_size)) => {
             search.query.types = types;
-            search.answer(request, |(pin, _), out| write_pin(pin, out)).await
+            search.shows_size = shows_size && !search.only_counts;
+            search.answer(request, if shows_size { write_sized } else { |found, out| write_pin(&found.pin, out) }).await
         }
         Err(invalid) => invalid.into(),
     }
@@ -67,7 +75,7 @@ pub(super) async fn statuses(api: &RestApi, request: &ApiRequest, filter: Tracke
     match Search::read(api, &request.query) {
         Ok(search) => {
             let search = Search { status: search.status | filter, shows_status: !search.only_counts, ..search };
-            search.answer(request, |(_, info), out| write_global(info, out)).await
+            search.answer(request, |found, out| write_global(&found.info, out)).await
         }
         Err(invalid) => invalid.into(),
     }
@@ -97,6 +105,7 @@ impl Search {
             size_bytes: min.or(max).map(|_| min.unwrap_or(0)..=max.unwrap_or(u64::MAX)),
             is_local: LOCAL.read(pairs),
             shows_status: false,
+            shows_size: false,
             only_counts: COUNT.read(pairs)?,
             limit: LIMIT.read(pairs)?,
         })
@@ -119,7 +128,7 @@ impl Search {
     }
 
     async fn count(mut self) -> Result<u64, RpcError> {
-        if !self.asks_members() {
+        if !self.asks_members() && self.size_bytes.is_none() {
             return self.rpc.call::<Cluster::Count>(Target::Local, self.query).await;
         }
         (self.query.order, self.query.after, self.limit) = Default::default();
@@ -138,7 +147,7 @@ impl Search {
                 results.take(limit + 1).and_then(|found| ready(hold(&mut memory, found))).try_collect().await?;
             if page.len() > limit {
                 page.pop();
-                cursor = order.cursor(&page[limit - 1].0);
+                cursor = order.cursor_with(&page[limit - 1].pin, page[limit - 1].size_bytes);
             }
             results = stream::iter(page)
                 .map(move |found| {
@@ -151,47 +160,80 @@ impl Search {
     }
 
     fn asks_members(&self) -> bool {
-        self.status != TrackerStatus::UNDEFINED || self.size_bytes.is_some()
+        self.status != TrackerStatus::UNDEFINED
     }
 
     async fn results(self) -> Result<Results, RpcError> {
-        let is_rare = self.status != TrackerStatus::UNDEFINED && !self.status.intersects(COMMON);
+        let is_rare = self.asks_members() && !self.status.intersects(COMMON);
         let is_everything = self.query.conditions() == 0 && self.limit.is_none() && self.query.order == PinOrder::Cid;
         if is_rare || (is_everything && self.asks_members()) {
-            let listed = self.clone().listed_by_members().await?;
+            let listed = self.sorted(self.with_size(self.clone().listed_by_members())).await?;
             // Such a list has only the peers with the wanted status.
             return Ok(if self.shows_status { self.with_status(listed) } else { listed });
         }
-        let pages = self.rpc.stream::<Cluster::Search>(Target::Local, self.query.clone());
-        let pins = each(pages).map_ok(|pin| (pin, GlobalPinInfo::default())).boxed();
-        if !self.shows_status && !self.asks_members() {
-            return Ok(pins);
+        let mut query = self.query.clone();
+        let is_sorted_here = query.order == PinOrder::Size;
+        if is_sorted_here {
+            (query.order, query.after) = Default::default();
         }
-        Ok(self.with_status(pins).try_filter(move |(pin, info)| ready(self.accepts(pin, info))).boxed())
+        let pins = each(self.rpc.stream::<Cluster::Search>(Target::Local, query));
+        let mut found = self.with_size(pins.map_ok(|pin| Found::new(pin, GlobalPinInfo::default())).boxed());
+        if self.asks_members() {
+            let this = self.clone();
+            found = self.with_status(found).try_filter(move |found| ready(this.has_status(found))).boxed();
+        }
+        if is_sorted_here {
+            found = self.sorted(found).await?;
+        }
+        Ok(if self.shows_status && !self.asks_members() { self.with_status(found) } else { found })
     }
 
     fn with_status(&self, results: Results) -> Results {
         let rpc = self.rpc.clone();
         let is_local = self.is_local;
-        let asked = results.map_ok(move |(pin, _)| {
+        let asked = results.map_ok(move |found| {
             let rpc = rpc.clone();
-            async move { status_one(&rpc, pin.cid, is_local).await.map(|info| (pin, info)) }
+            async move { status_one(&rpc, found.pin.cid, is_local).await.map(|info| Found { info, ..found }) }
         });
         asked.try_buffered(STATUS_AT_ONCE).boxed()
     }
 
-    async fn listed_by_members(self) -> Result<Results, RpcError> {
+    /// Adds the sizes if they are needed, and leaves out the pins of other sizes.
+    fn with_size(&self, results: Results) -> Results {
+        let decides = self.size_bytes.is_some() || self.query.order == PinOrder::Size;
+        if !decides && !self.shows_size {
+            return results;
+        }
         let rpc = self.rpc.clone();
-        let order = self.query.order;
-        let limit = self.limit;
+        let wanted = self.size_bytes.clone();
+        let pages = results.ready_chunks(PAGE_MAX).map(Result::<Vec<Found>, _>::from_iter).and_then(move |page| {
+            let rpc = rpc.clone();
+            async move {
+                let pins = page.iter().map(|found| found.pin.clone()).collect();
+                let sizes = rpc.call::<Cluster::PinSizes>(Target::Local, (pins, decides)).await?;
+                Ok(page.into_iter().zip(sizes).map(|(found, size_bytes)| Found { size_bytes, ..found }).collect())
+            }
+        });
+        let has_size =
+            move |size: Option<u64>| wanted.as_ref().is_none_or(|all| size.is_some_and(|it| all.contains(&it)));
+        each(pages.boxed()).try_filter(move |found: &Found| ready(has_size(found.size_bytes))).boxed()
+    }
+
+    fn listed_by_members(self) -> Results {
+        let rpc = self.rpc.clone();
         let infos = match self.is_local {
             true => each(rpc.stream::<Cluster::StatusAllLocal>(Target::Local, self.status)).map_ok(global).boxed(),
             false => each(rpc.stream::<Cluster::StatusAll>(Target::Local, self.status)),
         };
-        let found = infos.try_filter_map(move |info| with_pin(rpc.clone(), info)).try_filter(move |(pin, info)| {
-            ready(self.query.matches(pin) && self.accepts(pin, info) && order.position(pin) > self.query.after)
-        });
-        let mut found = found.boxed();
+        let found = infos.try_filter_map(move |info| with_pin(rpc.clone(), info));
+        found.try_filter(move |found| ready(self.query.matches(&found.pin) && self.has_status(found))).boxed()
+    }
+
+    /// Brings results from the listing order into the wanted one, from the cursor on.
+    async fn sorted(&self, results: Results) -> Result<Results, RpcError> {
+        let (order, after, limit) = (self.query.order, self.query.after.clone(), self.limit);
+        let position = move |found: &Found| order.position_with(&found.pin, found.size_bytes);
+        let mut found = results.try_filter(move |found| ready(position(found) > after)).boxed();
         let mut sorted = BTreeMap::new();
         if order == PinOrder::Cid {
             return Ok(found);
@@ -200,11 +242,12 @@ impl Search {
         while let Some(result) = found.try_next().await? {
             let result =
                 if limit.is_none_or(|limit| sorted.len() <= limit) { hold(&mut memory, result)? } else { result };
-            sorted.insert(order.position(&result.0), result);
+            sorted.insert(position(&result), result);
             match limit {
                 Some(limit) if sorted.len() > limit + 1 => drop(sorted.pop_last()),
                 None if sorted.len() > LIMIT_MAX => {
-                    let text = format!("more than {LIMIT_MAX} pins have this status: give a limit, or do not sort");
+                    let which = if self.asks_members() { "have this status" } else { "match" };
+                    let text = format!("more than {LIMIT_MAX} pins {which}: give a limit, or do not sort");
                     return Err(RpcError::new(RpcErrorKind::Invalid, text));
                 }
                 _ => {}
@@ -213,25 +256,34 @@ impl Search {
         Ok(stream::iter(sorted.into_values().map(Ok)).boxed())
     }
 
-    /// Whether some peer reports the wanted status, and a holder the wanted size.
-    fn accepts(&self, pin: &Pin, info: &GlobalPinInfo) -> bool {
+    /// Whether some peer reports the wanted status.
+    fn has_status(&self, Found { pin, info, .. }: &Found) -> bool {
         // A list reports a member that does not answer for every pin.
         let mut concerned = info
             .peer_map
             .iter()
             .filter(|(peer, at)| at.status != TrackerStatus::CLUSTER_ERROR || !pin.is_remote_to(peer));
-        let complete = info.peer_map.values().filter(|at| at.status == TrackerStatus::PINNED);
-        let size = complete.filter_map(|at| Some(at.progress?.bytes)).max().filter(|size| *size > 0);
-        (self.status == TrackerStatus::UNDEFINED
-            || concerned.any(|(_, at)| at.status != TrackerStatus::UNDEFINED && at.matches(self.status)))
-            && self.size_bytes.as_ref().is_none_or(|wanted| size.is_some_and(|size| wanted.contains(&size)))
+        concerned.any(|(_, at)| at.status != TrackerStatus::UNDEFINED && at.matches(self.status))
     }
+}
+
+impl Found {
+    fn new(pin: Pin, info: GlobalPinInfo) -> Self {
+        Self { pin, info, size_bytes: None }
+    }
+}
+
+fn write_sized(found: &Found, out: &mut Vec<u8>) {
+    found.pin.write_json(out);
+    // The end of the object.
+    out.pop();
+    out.extend_from_slice(format!(",\"size_bytes\":{}}}\n", serde_json::json!(found.size_bytes)).as_bytes());
 }
 
 /// Counts a result that stays in memory: its pin, its status and its text.
 fn hold(memory: &mut Allowance, found: Found) -> Result<Found, RpcError> {
     Ok(memory
-        .take(3 * found.0.label_bytes() + size_of::<Found>(), "such a page", "give a smaller limit")
+        .take(3 * found.pin.label_bytes() + size_of::<Found>(), "such a page", "give a smaller limit")
         .map(|()| found)?)
 }
 
@@ -243,6 +295,6 @@ async fn with_pin(rpc: Rpc, info: GlobalPinInfo) -> Result<Option<Found>, RpcErr
     let Some(cid) = info.cid else { return Ok(None) };
     match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
         Err(error) if error.is_not_pinned() => Ok(None),
-        pin => Ok(Some((pin?, info))),
+        pin => Ok(Some(Found::new(pin?, info))),
     }
 }

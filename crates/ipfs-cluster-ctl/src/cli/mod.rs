@@ -14,7 +14,7 @@ pub(crate) use self::pin_import::PinImport;
 pub(crate) use self::pin_set::{PinSet, Where};
 pub(crate) use self::search::Search;
 pub(crate) use self::trash::{Removals, Restore, Trash};
-pub(crate) use self::user::{Password, User, UserFields};
+pub(crate) use self::user::{Password, User, UserFields, size_bytes};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
@@ -198,6 +198,8 @@ pub(crate) enum Command {
     /// Add, list, change and remove the users of the cluster
     #[command(subcommand, arg_required_else_help = true)]
     User(User),
+    /// Show what uses the space of each peer, and the largest pins
+    Du,
     /// Show the pins, bytes and quotas of each user
     Usage {
         /// Only this user

@@ -29,13 +29,13 @@ pub(crate) struct Search {
     /// Only pins that expire before this date or time
     #[arg(long, value_name = "TIME")]
     pub(crate) expires_before: Option<String>,
-    /// Only pins that are known to have at least this size
-    #[arg(long, value_name = "BYTES")]
+    /// Only pins that are known to have at least this size, in bytes or such as 100MB
+    #[arg(long, value_name = "SIZE")]
     pub(crate) size_min: Option<String>,
     /// Only pins that are known to have at most this size
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "SIZE")]
     pub(crate) size_max: Option<String>,
-    /// Sort by cid (the default), newest or name
+    /// Sort by cid (the default), newest, name or size
     #[arg(long, value_name = "ORDER")]
     pub(crate) sort: Option<String>,
     /// Print at most this many pins, up to 10000

@@ -60,11 +60,16 @@ pub(crate) struct Password {
     pub(crate) is_random: bool,
 }
 
-fn quota_bytes(text: &str) -> Result<u64, String> {
+/// Reads a number of bytes, which can have a unit.
+pub(crate) fn size_bytes(text: &str) -> Option<u64> {
     // The library saturates.
     let bytes = text.parse().ok().map(|size: bytesize::ByteSize| size.0).filter(|bytes| *bytes < u64::MAX);
     let lacks_unit = text.contains('.') && !text.contains(char::is_alphabetic);
-    quota(text, bytes.filter(|_| !lacks_unit), "a size such as 10GB or 1.5TiB")
+    bytes.filter(|_| !lacks_unit)
+}
+
+fn quota_bytes(text: &str) -> Result<u64, String> {
+    quota(text, size_bytes(text), "a size such as 10GB or 1.5TiB")
 }
 
 fn quota_pins(text: &str) -> Result<u64, String> {

@@ -3,9 +3,10 @@
 use super::options::{self, BadAllocations, expiry, name_path, path};
 use super::wait::{Goal, finish};
 use super::{Context, bulk, pin_import, pin_set, search, show_all, trash, unpin};
-use crate::cli::{Pin, PinAdd, PinLs, PinUpdate};
+use crate::cli::{Encoding, Pin, PinAdd, PinLs, PinUpdate};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
+use cluster_cli::terminal;
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::pin::PinTypeFilter;
 use cluster_types::{Cid, NameFilter, PinMode, PinOptions};
@@ -74,23 +75,34 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
     let mut parameters = search::parameters(context, &args.search).await?;
     search::refuse_empty("status", args.status.as_deref())?;
     parameters.extend(args.status.map(|status| ("status".to_owned(), status)));
+    // Scripts get the lines of the reference.
+    let is_table = context.encoding == Encoding::Auto && terminal::columns().is_some();
     // A search by name alone also works with peers that cannot search.
     if args.search.count || parameters.iter().any(|(name, _)| name != "name" && name != "match") {
         parameters.push(("filter".into(), filter));
         if args.search.count {
             return search::count(context, &parameters).await;
         }
-        return search::show(context, context.client.search(&parameters).await?).await;
+        return match is_table || args.search.sort.as_deref() == Some("size") {
+            true => search::show(context, context.client.search_sized(&parameters).await?).await,
+            false => search::show(context, context.client.search(&parameters).await?).await,
+        };
     }
     let how = args.search.how.unwrap_or_else(|| "exact".into());
-    let Some(name) = args.search.name else {
-        return show_all(context.client.allocations(&filter).await?, context.encoding).await;
-    };
-    let names = NameFilter::new(&name, &how).doing("reading --match")?;
-    let pins = context.client.allocations_named(&filter, &name, &how).await?;
+    let names =
+        args.search.name.as_ref().map(|name| NameFilter::new(name, &how)).transpose().doing("reading --match")?;
     // A peer of the reference sends all pins.
-    let pins = pins.try_filter(|pin| std::future::ready(names.matches(&pin.options.name)));
-    show_all(pins, context.encoding).await
+    let has_name = |name: &str| std::future::ready(names.as_ref().is_none_or(|names| names.matches(name)));
+    if is_table {
+        let name = args.search.name.as_deref().map(|name| (name, &*how));
+        let pins = context.client.allocations_sized(&filter, name).await?;
+        return show_all(pins.try_filter(|it| has_name(&it.pin.options.name)), context.encoding).await;
+    }
+    let pins = match &args.search.name {
+        Some(name) => context.client.allocations_named(&filter, name, &how).await?,
+        None => context.client.allocations(&filter).await?,
+    };
+    show_all(pins.try_filter(|pin| has_name(&pin.options.name)), context.encoding).await
 }
 
 /// The versions of a followed name, the latest first.

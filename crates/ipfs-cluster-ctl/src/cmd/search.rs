@@ -1,13 +1,19 @@
 //! What `pin ls` and `status` share when they search.
 
 use super::{Context, options, peers, show_all};
-use crate::cli::Search;
+use crate::cli::{Search, size_bytes};
 use crate::failure::Failure;
 use crate::format::Show;
 use cluster_client::Page;
 
 /// The flags that are given, as parameters of the API.
 pub(super) async fn parameters(context: &Context, args: &Search) -> Result<Vec<(String, String)>, Failure> {
+    // The peer names what is wrong with any other text.
+    let in_bytes = |text: &String| match text.contains(char::is_alphabetic) {
+        true => size_bytes(text).map_or_else(|| text.clone(), |bytes| bytes.to_string()),
+        false => text.clone(),
+    };
+    let [size_min, size_max] = [&args.size_min, &args.size_max].map(|size| size.as_ref().map(in_bytes));
     let flags = [
         ("name", &args.name),
         ("match", &args.how),
@@ -15,8 +21,8 @@ pub(super) async fn parameters(context: &Context, args: &Search) -> Result<Vec<(
         ("created-before", &args.created_before),
         ("expires-after", &args.expires_after),
         ("expires-before", &args.expires_before),
-        ("size-min", &args.size_min),
-        ("size-max", &args.size_max),
+        ("size-min", &size_min),
+        ("size-max", &size_max),
         ("sort", &args.sort),
         ("limit", &args.limit),
         ("cursor", &args.cursor),

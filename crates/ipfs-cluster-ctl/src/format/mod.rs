@@ -2,6 +2,7 @@
 
 pub(crate) mod dot;
 pub(crate) mod human;
+mod space;
 pub(crate) mod state;
 mod table;
 mod text;

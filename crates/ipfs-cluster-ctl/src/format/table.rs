@@ -12,6 +12,9 @@ const CID: usize = 59;
 /// Width of the allocations column: `2 of 2--3`, `everywhere`.
 const HOLDERS: usize = 10;
 
+/// Width of a size: `999 MB`.
+const SIZE: usize = 6;
+
 /// Width of a date.
 const DAY: usize = 10;
 
@@ -20,10 +23,12 @@ const NAME: usize = 12;
 
 /// Shows a pin in one line. The CID comes first and is never cut, because people copy it. Which other columns there are
 /// depends only on the width of the terminal, so that all lines are aligned.
-pub(super) fn pin(pin: &Pin, columns: usize) -> String {
+pub(super) fn pin(pin: &Pin, size: Option<String>, columns: usize) -> String {
     let mut line = cell(&pin.cid.to_string(), CID);
     let mut left = columns.saturating_sub(CID);
-    for (width, text) in [(HOLDERS, holders(pin)), (DAY, day(pin.timestamp))] {
+    for (width, text) in
+        size.map(|size| (SIZE, size)).into_iter().chain([(HOLDERS, holders(pin)), (DAY, day(pin.timestamp))])
+    {
         if left >= width + 2 + NAME + 2 {
             line.push_str("  ");
             line.push_str(&cell(&text, width));
@@ -125,14 +130,14 @@ mod tests {
         one.options.replication_factor_max = 2;
 
         for columns in [60, 80, 100, 120] {
-            let line = pin(&one, columns);
+            let line = pin(&one, None, columns);
             assert!(line.starts_with(CID_0) && line.trim_end().chars().count() <= columns, "{columns}: {line}");
         }
         assert_eq!(
-            pin(&one, 120),
+            pin(&one, None, 120),
             format!("{CID_0}               0 of 1--2   2026-11-22  a name that is long enough for eve…\n")
         );
-        assert!(pin(&one, 80).ends_with("  a name that is lon…\n"));
+        assert!(pin(&one, None, 80).ends_with("  a name that is lon…\n"));
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl Text for Pin {
     }
 
     fn row(&self, columns: usize) -> String {
-        table::pin(self, columns)
+        table::pin(self, None, columns)
     }
 }
 

@@ -66,13 +66,13 @@ fn quotas(pins: Option<u64>, bytes: Option<u64>) -> String {
 }
 
 /// Text such as `2.5 GB of 10 GB (25%)`.
-fn share(used: u64, quota: Option<u64>, show: fn(u64) -> String) -> String {
+pub(super) fn share(used: u64, quota: Option<u64>, show: fn(u64) -> String) -> String {
     let Some(quota) = quota else { return show(used) };
     format!("{} of {} ({}%)", show(used), show(quota), u128::from(used) * 100 / u128::from(quota.max(1)))
 }
 
 /// Nothing is cut, because people copy the names.
-fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: Vec<_> = std::iter::once(head.map(String::from)).chain(rows).collect();
     let widths: [usize; N] = std::array::from_fn(|at| rows.iter().map(|row| width(&row[at])).max().unwrap_or(0));
     let line =

@@ -1,4 +1,4 @@
-//! The objects about users and the trash.
+//! The objects about users, space and the trash.
 
 use serde_json::{Value, json};
 
@@ -21,6 +21,16 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
     }));
     let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});
     schemas["Space"] = json!({"type": "object", "additionalProperties": space});
+    schemas["Pin"]["properties"]["size_bytes"] =
+        json!({"type": ["integer", "null"], "description": "Only with `sizes=true`, and in `/du`"});
+    let pinned = object(json!({"pins": number, "bytes": number, "pins_without_size": number}));
+    let member = object(json!({
+        "peer": text, "peername": text, "total_bytes": quota, "used_bytes": quota, "pinned": pinned, "garbage_bytes": quota,
+    }));
+    schemas["SpaceReport"] = object(json!({
+        "pinned": pinned, "peers": {"type": "array", "items": member},
+        "largest": {"type": "array", "items": {"$ref": "#/components/schemas/Pin"}},
+    }));
     schemas["Removed"] = object(json!({
         "number": number, "removed_at": {"type": "string", "format": "date-time"}, "user": text, "token": text,
         "owner": text, "pin": {"$ref": "#/components/schemas/Pin"},

@@ -53,6 +53,7 @@ fn row(route: Route) -> Row {
         Route::Password => ("Set the caller's password, which revokes their tokens", One("User")),
         Route::Usage => ("List the pins, bytes and quotas of users", Array("Usage")),
         Route::Space => ("Get the used and the total space of each member", One("Space")),
+        Route::Du => ("Get what uses the space of the members, and the largest pins", One("SpaceReport")),
         Route::Trash => ("List removed and expired pins, the latest first", Lines("Removed")),
         Route::Restore => ("Restore pins from the trash", Lines("Restored")),
         Route::PinSet => ("Change only the given options of a pin", One("Pin")),
