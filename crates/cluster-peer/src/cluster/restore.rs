@@ -78,7 +78,8 @@ impl MainCluster {
         let former = BTreeSet::from_iter(std::mem::take(&mut pin.allocations));
         let (members, mut remains) = (self.roster.present().await?, Remains::Gone);
         let mut missing = self.roster.missing().await?.into_iter();
-        if missing.any(|peer| former.is_empty() || former.contains(&peer)) {
+        // A repair can have taken the pin from a missing member before it was removed.
+        if missing.any(|peer| former.is_empty() || former.contains(&peer) || self.roster.is_voter(&peer)) {
             remains = Remains::Unknown;
         }
         for peers in [&members & &former, &members - &former] {

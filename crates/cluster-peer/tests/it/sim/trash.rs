@@ -6,8 +6,8 @@ use super::raft::founded_by;
 use cluster_component::component::{Accounts as _, Pins as _};
 use cluster_component::ports::Clock as _;
 use cluster_raft::RaftConfig;
-use cluster_types::trash::{Removed, TrashQuery};
-use cluster_types::{Owner, Pin, PinMode, PinOptions};
+use cluster_types::trash::{Remains, Removed, TrashQuery};
+use cluster_types::{Edit, Owner, Pin, PinMode, PinOptions};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -78,4 +78,22 @@ fn a_member_that_knows_only_an_earlier_request_does_not_change_the_trash() {
 
         assert_eq!(listed(&cluster, 0).pin.options.replication_factor_min, 1);
     }
+}
+
+#[test]
+fn content_is_not_called_gone_while_a_member_is_down_that_has_lost_its_pin_to_a_repair() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    cluster.peers[..2].iter().for_each(|peer| peer.daemon.hold(cid(1)));
+    let pinned = cluster.pin_at(0, 1, cluster.id(2));
+    cluster.run(5);
+    cluster.crash(2);
+    let (consensus, moved) = (cluster.peers[0].consensus(), Edit::Place(pinned.cid, vec![cluster.id(1)]));
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![moved]).await }).expect("logged");
+    cluster.run(60);
+    unpin(&cluster, 1);
+
+    let removed = listed(&cluster, 0);
+    let restored = cluster.ask(0, |c| async move { c.restore(removed, true).await }).expect("planned");
+
+    assert_eq!(restored.content, Remains::Unknown);
 }
