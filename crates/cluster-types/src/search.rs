@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn an_invalid_value_is_reported_with_its_parameter() {
-        for text in ["sort=size", "peer=x", "created-after=today", "cursor=!", "cursor=AAE&sort=name", "match=x"] {
+        for text in ["sort=color", "peer=x", "created-after=today", "cursor=!", "cursor=AAE&sort=name", "match=x"] {
             let pairs = parse_query(text);
             assert_eq!(PinQuery::from_pairs(&pairs).unwrap_err().parameter, pairs[0].0);
         }

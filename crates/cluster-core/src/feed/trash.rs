@@ -154,6 +154,20 @@ impl Trash {
     }
 }
 
+/// Whether no request for a CID can be restored any more. That is not known while the trash has all its entries: it can
+/// have begun after the removal, as at a new member.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn has_forgotten(store: &dyn DatastoreRead, cid: &Cid) -> Result<bool, StoreError> {
+    let mut has_entry = false;
+    store.scan_prefix(Table::Feed, &of_cid(cid), &mut |_, _| {
+        has_entry = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(!has_entry && Trash::load(store)?.first > 0)
+}
+
 /// The latest removal of a request, if the trash has one.
 ///
 /// # Errors

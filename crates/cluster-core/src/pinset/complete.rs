@@ -1,5 +1,5 @@
 //! Whether the content of a CID was ever complete at a peer, and its size. This is stored in records, so it neither
-//! creates nor revives a pin, and is no change of one. A record only ever says more, and stays until its CID is unpinned.
+//! creates nor revives a pin, and is no change of one.
 //!
 //! ```text
 //! "~size/" + CID                → the bytes of its distinct blocks, as text; empty if no holder has reported them

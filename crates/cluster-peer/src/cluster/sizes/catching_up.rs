@@ -1,5 +1,6 @@
 //! The worker that completes the records: for pins from before they existed, for those that only Go peers or followers
-//! hold, and for copies whose daemon has reported no size. It also removes those of CIDs that are unpinned.
+//! hold, and for copies whose daemon has reported no size. It also removes those of CIDs that have left the pinset
+//! and the trash.
 
 use super::WRITTEN_AT_ONCE;
 use crate::cluster::MainCluster;
@@ -9,8 +10,9 @@ use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::ports::sleep;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
+use cluster_core::feed::trash;
 use cluster_core::pinset::complete::{self, Complete};
-use cluster_types::copies::{self, Counting};
+use cluster_types::copies::{self, CopyState, Counting};
 use cluster_types::{Cid, Edit, Pin, PinType};
 use futures::TryStreamExt;
 use std::sync::Arc;
@@ -105,6 +107,9 @@ impl CatchingUp {
     /// If that fails, the next pass tries again. The status of the pin shows what is wrong.
     async fn size_of(&self, pin: &Pin) -> Option<u64> {
         let Some(list) = pin.reference.filter(|_| pin.kind == PinType::Meta) else {
+            // A check of a copy that is not complete would mark it as damaged.
+            let own = self.cluster.parts.tracker.status(&pin.cid).await.status;
+            CopyState::of(own.status, &own.error).counts(Counting::Staying).then_some(())?;
             let size = self.cluster.parts.sizes.measure(pin, None).await.ok()?;
             return size.is_complete.then_some(size.bytes);
         };
@@ -112,6 +117,13 @@ impl CatchingUp {
         shards
             .iter()
             .try_fold(0_u64, |sum, shard| sum.checked_add(Some(shard.options.shard_size).filter(|it| *it > 0)?))
+    }
+
+    /// A restore from the trash must not make lost content one that has never arrived.
+    fn is_left_over(&self, cid: &Cid) -> Result<bool, StateError> {
+        let cluster = &*self.cluster;
+        let has_trash = cluster.feed.is_open() && !cluster.config.trash_retention.get().is_zero();
+        Ok(!cluster.state.contains(cid)? && (!has_trash || trash::has_forgotten(&*cluster.parts.store, cid)?))
     }
 
     /// A record can arrive before its pin. So it goes only if most members have no such pin either.
@@ -126,7 +138,7 @@ impl CatchingUp {
             let unpinned = |keys: Vec<String>| -> Result<Vec<(Cid, String)>, StateError> {
                 let mut unpinned = Vec::new();
                 for (cid, key) in keys.into_iter().filter_map(|key| Some((complete::cid_in(&key)?, key))) {
-                    unpinned.extend((!cluster.state.contains(&cid)?).then_some((cid, key)));
+                    unpinned.extend(self.is_left_over(&cid)?.then_some((cid, key)));
                 }
                 Ok(unpinned)
             };
@@ -135,6 +147,9 @@ impl CatchingUp {
                 let cids = Vec::from_iter(left.iter().map(|(cid, _)| *cid));
                 let Ok(confirmed) = cluster.planner.confirmed(&cids).await else { return Ok(()) };
                 left.retain(|(cid, _)| confirmed.contains(cid));
+                if cluster.feed.is_open() {
+                    cluster.feed.catch_up().await?;
+                }
                 left = blocking(|| unpinned(left.into_iter().map(|(_, key)| key).collect()))?;
             }
             if !left.is_empty() {

@@ -15,6 +15,10 @@ use std::time::Duration;
 /// Completions are collected for this time, so that they share a write.
 const COLLECTED_FOR: Duration = Duration::from_millis(100);
 
+/// Changes of clients wait for a write. So the next one follows after this many times its duration, or after a turn
+/// of each holder.
+const PAUSE_PER_WRITE: u32 = 10;
+
 /// Each holder waits this much longer than the one before it, so that usually only one writes the record.
 const TURN: Duration = Duration::from_secs(1);
 
@@ -30,12 +34,13 @@ pub(super) struct Recording {
     /// Since when this peer has lost no completion.
     since: Timestamp,
     has_begun: bool,
+    pause: Duration,
 }
 
 impl Recording {
     pub(super) fn new(cluster: Arc<MainCluster>, unmeasured: Arc<Queue<Cid>>) -> Self {
         let since = cluster.parts.clock.now().wall;
-        Self { cluster, unmeasured, waiting: Vec::new(), since, has_begun: false }
+        Self { cluster, unmeasured, waiting: Vec::new(), since, has_begun: false, pause: COLLECTED_FOR }
     }
 
     /// Notes in the cluster that completions are recorded, with its first pin. Returns whether that is so.
@@ -73,7 +78,7 @@ impl Worker for Recording {
         let clock = &*self.cluster.parts.clock;
         let has_work = !self.has_begun || !self.waiting.is_empty();
         self.cluster.parts.sizes.completions.wait(clock, has_work.then_some(TURN / 2)).await;
-        sleep(clock, COLLECTED_FOR).await;
+        sleep(clock, std::mem::replace(&mut self.pause, COLLECTED_FOR)).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
@@ -104,6 +109,8 @@ impl Worker for Recording {
         })?;
         let unmeasured = Vec::from_iter(due.iter().filter(|(_, it)| it.bytes.is_none()).map(|(pin, _)| pin.cid));
         cluster.record(due).await?;
+        let took = cluster.parts.clock.now().mono.saturating_sub(now);
+        self.pause = (took * PAUSE_PER_WRITE).clamp(COLLECTED_FOR, TURN * TURNS_MAX);
         unmeasured.into_iter().for_each(|cid| self.unmeasured.push(cid));
         self.waiting = later;
         Ok(Step::Done)

@@ -10,7 +10,7 @@ use cluster_component::rpc::Caller;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
 use cluster_types::follow::KEY_PREFIX;
-use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests};
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
@@ -90,7 +90,8 @@ impl TenantView {
             ));
         }
         let known = Charge::of(&requests, known).size;
-        let size = if known.is_complete { known } else { size.max(known).max(self.size_in_cluster(&requests).await?) };
+        let size =
+            if known.is_complete { known } else { size.max(known).max(self.size_in_cluster(cid, &requests).await?) };
 
         let hold = rights
             .filter(has_quota)
@@ -126,13 +127,13 @@ impl TenantView {
         Ok(())
     }
 
-    /// The size of content that the cluster has already.
-    async fn size_in_cluster(&self, requests: &Requests) -> Result<Size, ClusterError> {
+    /// The size of content that the cluster has, or has had.
+    async fn size_in_cluster(&self, cid: Cid, requests: &Requests) -> Result<Size, ClusterError> {
         let is_whole = |pin: &Pin| pin.kind == PinType::Data && pin.options.mode == PinMode::Recursive;
-        let Some(pin) = requests.pin().filter(|_| requests.by_owner.values().all(is_whole)) else {
-            return Ok(Size::default());
-        };
-        let bytes = self.cluster.sizes_of(&[pin], true).await?.into_iter().flatten().sum();
+        let held = requests.pin().filter(|_| requests.by_owner.values().all(is_whole));
+        let asks = held.is_some();
+        let pin = held.unwrap_or_else(|| Pin::new(cid, PinOptions::default()));
+        let bytes = self.cluster.sizes_of(&[pin], asks).await?.into_iter().flatten().sum();
         Ok(Size { is_complete: bytes > 0, bytes })
     }
 

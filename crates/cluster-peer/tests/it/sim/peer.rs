@@ -73,6 +73,7 @@ pub(super) struct Setup {
     /// A planted fault: the peer takes the status at other peers for a check of their copies.
     pub(super) trusts_books: bool,
     pub(super) scrub_interval: GoDuration,
+    pub(super) trash_retention: GoDuration,
     pub(super) trusted: Vec<String>,
     /// `Some(true)`: pins are allocated only to trusted peers; `Some(false)`: only to others.
     pub(super) pins_at_trusted: Option<bool>,
@@ -100,6 +101,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         heedless: false,
         trusts_books: false,
         scrub_interval: ClusterConfig::default().scrub_interval,
+        trash_retention: ClusterConfig::default().trash_retention,
         trusted: vec!["*".into()],
         pins_at_trusted: None,
         region: "default",
@@ -413,6 +415,7 @@ impl Peer {
             pin_recover_interval: GoDuration::from_secs(120),
             follow_interval: self.setup.follow_interval,
             scrub_interval: self.setup.scrub_interval,
+            trash_retention: self.setup.trash_retention,
             monitor_ping_interval: self.setup.ping_interval,
             ..ClusterConfig::default()
         }

@@ -8,7 +8,7 @@ use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::integrity::CheckResult;
 use cluster_types::problem::ProblemKind;
-use cluster_types::{Condition, Edit, Pin, RepoStat};
+use cluster_types::{Condition, Edit, GoDuration, Pin, RepoStat};
 use futures::TryStreamExt;
 
 /// The size that the simulated daemons report.
@@ -56,8 +56,8 @@ impl Cluster {
 }
 
 #[test]
-fn every_peer_knows_the_size_until_the_cid_is_unpinned() {
-    for cluster in clusters() {
+fn every_peer_knows_the_size_until_the_cid_has_left_the_trash() {
+    for mut cluster in clusters() {
         let pin = cluster.pin(0, 1);
         cluster.run(10);
         assert_eq!(cluster.sizes(1), [Some(REPORTED); 3]);
@@ -65,8 +65,17 @@ fn every_peer_knows_the_size_until_the_cid_is_unpinned() {
 
         cluster.ask(1, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
         cluster.run(150);
+        assert_eq!((cluster.sizes(1), cluster.stored(2, 1)), (vec![Some(REPORTED); 3], None));
 
-        assert_eq!((cluster.sizes(1), cluster.stored(2, 1)), (vec![None; 3], None));
+        cluster.crash(0);
+        cluster.peers[0].setup.trash_retention = GoDuration::from_secs(200);
+        cluster.change(0, super::peer::Peer::start);
+        cluster.run(200);
+        // The next event trims the trash.
+        cluster.pin(0, 2);
+        cluster.run(100);
+
+        assert_eq!(cluster.sizes(1), [None; 3]);
     }
 }
 
