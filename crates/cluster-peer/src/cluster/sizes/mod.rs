@@ -32,16 +32,13 @@ impl MainCluster {
         tasks.spawn_worker("cluster-sizes", &self.parts.clock, RETRIES, Box::new(catching_up));
     }
 
-    /// The size of each pin. If `asks`, the holders are asked about those that have no record yet.
+    /// The size of each pin. If `asks`, the holders are asked about those whose size is not recorded yet.
     pub(super) async fn sizes_of(&self, pins: &[Pin], asks: bool) -> Result<Vec<Option<u64>>, ClusterError> {
-        let records = self.records_of(pins)?;
-        let unrecorded = pins.iter().zip(&records).filter(|(_, record)| asks && record.is_none());
-        let tally = self.ask_holders(unrecorded.map(|(pin, _)| pin)).await?;
-        let size = |(pin, record): (&Pin, Option<Complete>)| match record {
-            Some(complete) => complete.bytes,
-            None => Some(copies::bytes(tally.of(&pin.cid))).filter(|bytes| *bytes > 0),
-        };
-        Ok(pins.iter().zip(records).map(size).collect())
+        let sizes = Vec::from_iter(self.records_of(pins)?.into_iter().map(|record| record?.bytes));
+        let unknown = pins.iter().zip(&sizes).filter(|(_, size)| asks && size.is_none());
+        let tally = self.ask_holders(unknown.map(|(pin, _)| pin)).await?;
+        let reported = |pin: &Pin| Some(copies::bytes(tally.of(&pin.cid))).filter(|bytes| *bytes > 0);
+        Ok(pins.iter().zip(sizes).map(|(pin, size)| size.or_else(|| reported(pin))).collect())
     }
 
     /// Whether no peer has ever had the content of a pin.

@@ -84,6 +84,17 @@ fn proc_pins_are_found_by_their_size() {
         [names(&peer, "pin ls --size-min 5000"), names(&peer, "status --size-max 5000 --limit 5")],
         ["large", "small"]
     );
+    let by_size = |more: &str| run(&peer, &format!("pin ls --sort size --size-max 1MB --limit 1{more}"));
+    let first = by_size("");
+    let next = by_size(&format!(" --cursor {}", first.stderr.trim_end().rsplit(' ').next().unwrap()));
+    for (page, name, size) in [(first, "| large |", "10011"), (next, "| small |", "18")] {
+        assert!(page.stdout.contains(name) && page.stdout.ends_with(&format!("| Size: {size}\n")), "{page:?}");
+    }
+
+    crate::crdt_cluster::until(&peer, &["du"], |du| du.contains("one copy | pins: 2 | pinned bytes: 10029 |"));
+    let report: serde_json::Value = serde_json::from_str(&run(&peer, "--enc json du").stdout).unwrap();
+    let [used, garbage] = ["used_bytes", "garbage_bytes"].map(|field| report["peers"][0][field].as_u64().unwrap());
+    assert_eq!((used - garbage, &report["largest"][0]["name"]), (10_029, &json!("large")));
 }
 
 #[test]
