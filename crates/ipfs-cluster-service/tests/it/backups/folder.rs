@@ -122,8 +122,12 @@ fn proc_health_reports_scheduled_backups_that_fail_or_lack_content() {
     // Nobody knows whether the content of an older pin has arrived, so it counts as lost.
     let pin = serde_json::json!({"cid": UNKNOWN, "type": "pin", "timestamp": "2020-01-01T00:00:00Z"});
     let list = home.path().join("old.json");
-    fs::write(&list, serde_json::json!({"cid": UNKNOWN, "requests": [{"owner": "", "pin": pin}]}).to_string())
-        .expect("written");
+    fs::write(
+        &list,
+        serde_json::json!({"cid": UNKNOWN, "requests": [{"owner": "upload:ann", "pin": pin}]}).to_string(),
+    )
+    .expect("written");
+    cluster.ctl(0, &format!("pin rm --no-status {UNKNOWN}"));
     cluster.ctl(0, &format!("pin add -f {}", list.display()));
     until(peer, &["health"], |health| health.contains("the last backup is incomplete"));
     until_worker(port, "backup-schedule", (true, true));
