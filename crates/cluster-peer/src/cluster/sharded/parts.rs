@@ -4,7 +4,7 @@ use crate::cluster::MainCluster;
 use crate::cluster::pin::invalid;
 use crate::cluster::requests::{copies, setting, with_holders};
 use crate::pinlog::Change;
-use cluster_component::errors::ClusterError;
+use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::requests;
 use cluster_core::pinset::sharded::{self, Whole};
@@ -145,7 +145,11 @@ impl MainCluster {
         let keeps_copies = held.pin().is_some_and(|pin| copies(&pin) == (min, max));
         after.allocations = match peers.len() >= min && (keeps_copies || !request.allocations.is_empty()) {
             true => peers,
-            false => self.allocate_with(request, held, &after).await?,
+            false => match self.allocate_with(request, held, &after).await {
+                // The root has changed already. Its part follows it, and so shows that it lacks copies.
+                Err(ClusterError::Allocation(AllocationError::NoRoom { .. })) => peers,
+                chosen => chosen?,
+            },
         };
         Ok(setting(owner, &before, after)?.map(|(pin, _)| pin))
     }

@@ -5,6 +5,7 @@ use super::peer::{Peer, setup};
 use super::uploads::{SHARD_SIZES, Uploads, root};
 use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _, ShardedOrder};
 use cluster_component::ports::Clock as _;
+use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::integrity::CheckResult;
 use cluster_types::{
     Cid, Condition, DrainOrder, DrainState, Edit, Owner, Pin, PinMode, PinOptions, PinType, Purpose, TrackerStatus,
@@ -180,6 +181,23 @@ fn a_root_whose_list_cannot_be_read_is_not_ok_and_is_repaired_soon_after_it_can(
     }
     world.cluster.run(60);
     assert!(world.is_in_order());
+}
+
+#[test]
+fn shards_follow_their_root_also_without_room_for_more_copies_and_that_is_not_ok() {
+    let world = Sharded::with(&[1]);
+    world.cluster.run(10);
+    let shard = world.parts(1)[0];
+    let key = complete::key(&world.pins()[&shard]).expect("a key");
+    world.edit(vec![Complete { bytes: Some(u64::MAX) }.edit(key)]);
+
+    let raised = Pin::new(root(1), super::cluster::copies(3));
+    world.cluster.ask(1, |c| async move { c.pin(raised).await }).expect("pinned");
+    world.cluster.run(90);
+
+    let shard = &world.pins()[&shard];
+    assert_eq!((shard.options.replication_factor_min, shard.allocations.len()), (3, 2));
+    assert_eq!(world.health(), Condition::Degraded);
 }
 
 #[test]
