@@ -128,7 +128,7 @@ impl<S: Source> Creation<'_, S> {
             Some(_) if self.source.has_never_arrived(&pin).await? => {
                 self.job.count(|totals| totals.pins += 1);
                 self.job
-                    .note(format!("{} is saved without all of its content, which no peer has ever had", pin.cid))
+                    .note(format!("{} is saved without all of its content, which has never arrived", pin.cid))
                     .await;
                 self.incomplete.add(&entry)?;
             }

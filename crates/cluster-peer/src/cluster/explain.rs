@@ -41,7 +41,7 @@ impl MainCluster {
     fn history_of(&self, pin: &Pin, copies: &[PeerCopy]) -> Result<&'static str, StateError> {
         blocking(|| {
             Ok(if known::has_never_arrived(&*self.state, pin, copies)? {
-                " No peer has ever had all of the content."
+                " No peer is known to have had all of the content."
             } else if pin.kind != PinType::Meta && known::size(&*self.state, pin)?.is_some() {
                 " A peer has had all of the content before."
             } else {

@@ -89,7 +89,7 @@ impl Health {
             (
                 ProblemKind::NeverArrived,
                 copies.never_arrived,
-                "content that has never arrived, so nothing is lost: its owner can provide it or unpin it \
+                "content that has never arrived: its owner can provide it or unpin it \
                  (`ipfs-cluster-ctl explain CID` has the cause)",
             ),
             (ProblemKind::TooFewCopies, below.pins.saturating_sub(without_copy), too_few),
