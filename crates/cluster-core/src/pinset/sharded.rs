@@ -89,6 +89,13 @@ pub fn has_same_terms(pin: &Pin, other: &Pin) -> bool {
     terms(&pin.options) == terms(&other.options)
 }
 
+/// Whether the pin of a part has a lower minimum of copies than its root. Every peer holds the list.
+#[must_use]
+pub fn is_below_root(part: &Pin, root: &Pin) -> bool {
+    // Without its sign, -1 is the greatest.
+    part.options.replication_factor_min.cast_unsigned() < root.options.replication_factor_min.cast_unsigned()
+}
+
 /// Whether two pins have the same name and the same metadata.
 #[must_use]
 pub fn has_same_labels(pin: &Pin, other: &Pin) -> bool {

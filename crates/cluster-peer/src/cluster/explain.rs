@@ -6,10 +6,10 @@ use crate::usage::known;
 use cluster_component::component::Pins;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
-use cluster_core::allocate::facts::needed;
-use cluster_types::copies::{Counting, PeerCopy};
+use cluster_core::pinset::sharded::is_below_root;
+use cluster_types::copies::{Counting, PeerCopy, needed};
 use cluster_types::explain::explain;
-use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, Placement, TrackerStatus};
+use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, TrackerStatus};
 
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
@@ -19,9 +19,9 @@ impl MainCluster {
         if let Some(pin) = pin.as_ref().filter(|_| explanation.holders == 0) {
             explanation.summary += self.history_of(pin, &PeerCopy::all(&status))?;
         }
-        if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = pin {
-            let shards = match self.shard_pins(&top).await {
-                Ok((shards, missing)) if missing.is_empty() => self.summarize_shards(&shards).await?,
+        if let Some(root @ Pin { kind: PinType::Meta, reference: Some(top), .. }) = &pin {
+            let shards = match self.shard_pins(top).await {
+                Ok((shards, missing)) if missing.is_empty() => self.summarize_shards(root, &shards).await?,
                 Ok((shards, missing)) => format!(
                     "Shards that are not pinned: {} of {}. The cluster pins them again.",
                     missing.len(),
@@ -64,12 +64,13 @@ impl MainCluster {
         Ok(())
     }
 
-    async fn summarize_shards(&self, shards: &[Pin]) -> Result<String, ClusterError> {
+    async fn summarize_shards(&self, root: &Pin, shards: &[Pin]) -> Result<String, ClusterError> {
         let facts = self.roster.facts_of_present().await?;
         let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
         let survey = self.census.quick_survey(&mut facts.up().copied().collect(), &cids).await;
         let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Readable);
-        let is_short = |shard: &&Pin| Placement::of(shard).is_some_and(|placement| copies(shard) < needed(&placement));
+        let is_short =
+            |shard: &&Pin| is_below_root(shard, root) || copies(shard) < needed(root.options.replication_factor_min);
         let short: Vec<&Pin> = shards.iter().filter(is_short).collect();
         let Some(worst) = short.iter().min_by_key(|shard| copies(shard)) else {
             return Ok(format!("All {} shards have their minimum of copies.", shards.len()));

@@ -1,30 +1,39 @@
 //! Asks the peers that should have a copy to check it now, and merges their reports.
 
 use super::MainCluster;
+use crate::placement::is_unplaced;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
-use cluster_core::pinset::sharded::Whole;
+use cluster_component::tasks::blocking;
+use cluster_core::pinset::sharded::{Whole, is_below_root};
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::{Cid, PeerId, Pin};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::Arc;
 
 /// The CIDs that each peer checks. None means all.
 type Orders = BTreeMap<PeerId, Vec<Cid>>;
 
+/// The orders, and the reports about the copies that are missing because no peer is to hold them.
+type Plan = (Orders, PageStream<CopyCheck, ClusterError>);
+
+const UNPINNED: &str = "is not pinned at any peer";
+const BELOW_ROOT: &str = "has a lower minimum of copies than its root";
+
 impl MainCluster {
     /// Checks the copies of one pin, or of all pins. A peer that cannot be asked gets a report with its error.
     pub(super) fn verify_copies(self: Arc<Self>, cid: Option<Cid>) -> PageStream<CopyCheck, ClusterError> {
         let reports = async move {
-            let (orders, missing) = match cid {
-                Some(cid) => self.holders_of(&cid).await.map(|(orders, missing)| (orders, self.lacking(&missing)))?,
-                None => (self.all_holders().await?, self.lacking_anywhere().await),
+            let (orders, unassigned) = match cid {
+                Some(cid) => self.plan_check(cid).await?,
+                None => self.plan_check_of_all().await?,
             };
             let checks = stream::select_all(orders.into_iter().map(|(peer, cids)| self.verify_at(peer, cids)));
             let checks = checks.and_then(move |reports| Arc::clone(&self).with_lost(reports));
-            Ok::<_, ClusterError>(stream::iter((!missing.is_empty()).then_some(Ok(missing))).chain(checks))
+            Ok::<_, ClusterError>(unassigned.try_filter(|page| ready(!page.is_empty())).chain(checks))
         };
         stream::once(reports).try_flatten().boxed()
     }
@@ -40,26 +49,75 @@ impl MainCluster {
         Ok(reports)
     }
 
-    /// The reports about these parts of sharded content, which are not pinned.
-    fn lacking(&self, missing: &BTreeMap<Whole, Vec<Cid>>) -> Vec<CopyCheck> {
-        let report = |whole: &Whole, part: &Cid| {
-            let error = format!("this part of {} is not pinned at any peer", whole.root);
-            self.own_report(Some(*part), CheckResult::Missing, error)
+    /// Asks the peers that should hold a pin or its parts.
+    async fn plan_check(&self, cid: Cid) -> Result<Plan, ClusterError> {
+        let pin = self.stored_pin(cid).await?.ok_or(ClusterError::NotPinned)?;
+        let (pins, mut reports) = match Whole::of(&pin) {
+            Some(whole) => self.parts_to_check(whole, &pin).await?,
+            None => (vec![pin], Vec::new()),
         };
-        missing.iter().flat_map(|(whole, parts)| parts.iter().map(move |part| report(whole, part))).collect()
+        let members = self.parts.consensus.peers().await?;
+        let mut orders = Orders::new();
+        for pin in pins {
+            reports.extend(self.unplaced_report(&pin));
+            let holders = if pin.is_everywhere() { members.iter().copied().collect() } else { pin.allocations };
+            holders.into_iter().for_each(|peer| orders.entry(peer).or_default().push(pin.cid));
+        }
+        Ok((orders, stream::iter([Ok(reports)]).boxed()))
     }
 
-    async fn lacking_anywhere(&self) -> Vec<CopyCheck> {
-        match self.sharding.audit().await {
-            Ok(findings) => {
-                let unread =
-                    |(root, error): (&Cid, &String)| self.own_report(Some(*root), CheckResult::Failed, error.clone());
-                findings.unread.iter().map(unread).chain(self.lacking(&findings.missing)).collect()
-            }
-            Err(error) => {
-                vec![self.own_report(None, CheckResult::Failed, format!("cannot check sharded content: {error}"))]
-            }
-        }
+    /// Asks the members, and the absent peers to which pins are allocated.
+    async fn plan_check_of_all(self: &Arc<Self>) -> Result<Plan, ClusterError> {
+        self.check_first_pinset()?;
+        let mut peers = self.parts.consensus.peers().await?;
+        peers.extend(blocking(|| self.state.placements())?.into_keys().flat_map(|placement| placement.peers));
+        let this = Arc::clone(self);
+        let unplaced = self.planner.placed(Arc::new(|at| is_unplaced(at.minimum, &at.peers))).err_into();
+        let unplaced = unplaced.map_ok(move |pins| pins.iter().filter_map(|pin| this.unplaced_report(pin)).collect());
+        let reports = stream::iter([Ok(self.audit_reports().await)]).chain(unplaced);
+        Ok((peers.into_iter().map(|peer| (peer, Vec::new())).collect(), reports.boxed()))
+    }
+
+    /// The pins of a root's parts, and the reports about those that are not pinned as it asks.
+    async fn parts_to_check(&self, whole: Whole, root: &Pin) -> Result<(Vec<Pin>, Vec<CopyCheck>), ClusterError> {
+        let list = self.stored_pin(whole.list).await?;
+        let (mut pins, mut missing) = match self.shard_pins(&whole.list).await {
+            Err(_) if list.is_none() => Default::default(),
+            shards => shards?,
+        };
+        missing.extend(list.is_none().then_some(whole.list));
+        pins.extend(list);
+        let below = Vec::from_iter(pins.iter().filter(|part| is_below_root(part, root)).map(|part| part.cid));
+        let reports = [self.part_reports(&whole, &missing, UNPINNED), self.part_reports(&whole, &below, BELOW_ROOT)];
+        Ok((pins, reports.concat()))
+    }
+
+    async fn audit_reports(&self) -> Vec<CopyCheck> {
+        let failed = |cid, error| self.own_report(cid, CheckResult::Failed, error);
+        let findings = match self.sharding.audit().await {
+            Ok(findings) => findings,
+            Err(error) => return vec![failed(None, format!("cannot check sharded content: {error}"))],
+        };
+        let unread = findings.unread.iter().map(|(root, error)| failed(Some(*root), error.clone()));
+        let missing = findings.missing.iter().flat_map(|(whole, parts)| self.part_reports(whole, parts, UNPINNED));
+        let below = findings.below_root.iter().flat_map(|(whole, parts)| self.part_reports(whole, parts, BELOW_ROOT));
+        unread.chain(missing).chain(below).collect()
+    }
+
+    fn part_reports(&self, whole: &Whole, parts: &[Cid], fault: &str) -> Vec<CopyCheck> {
+        let error = format!("this part of {} {fault}", whole.root);
+        parts.iter().map(|part| self.own_report(Some(*part), CheckResult::Missing, error.clone())).collect()
+    }
+
+    fn unplaced_report(&self, pin: &Pin) -> Option<CopyCheck> {
+        let minimum = pin.options.replication_factor_min;
+        is_unplaced(minimum, &pin.allocations).then(|| {
+            let error = format!(
+                "only {} of its {minimum} copies are allocated to a peer: add a peer, make room, or ask for fewer copies",
+                pin.allocations.len()
+            );
+            self.own_report(Some(pin.cid), CheckResult::Missing, error)
+        })
     }
 
     fn own_report(&self, cid: Option<Cid>, result: CheckResult, error: String) -> CopyCheck {
@@ -67,39 +125,6 @@ impl MainCluster {
         report.peername = self.roster.name_of(&report.peer);
         report.error = error;
         report
-    }
-
-    /// The peers that should hold a pin or its parts, each with its CIDs, and the parts that are not pinned.
-    async fn holders_of(&self, cid: &Cid) -> Result<(Orders, BTreeMap<Whole, Vec<Cid>>), ClusterError> {
-        let pin = self.state.get(cid)?.ok_or(ClusterError::NotPinned)?;
-        let mut lacking = BTreeMap::new();
-        let pins: Vec<Pin> = match Whole::of(&pin) {
-            Some(whole) => {
-                let list = self.state.get(&whole.list)?;
-                let (pins, mut missing) = match self.shard_pins(&whole.list).await {
-                    Err(_) if list.is_none() => Default::default(),
-                    shards => shards?,
-                };
-                missing.extend(list.is_none().then_some(whole.list));
-                lacking.insert(whole, missing);
-                pins.into_iter().chain(list).collect()
-            }
-            None => vec![pin],
-        };
-        let (members, mut orders) = (self.parts.consensus.peers().await?, BTreeMap::<_, Vec<Cid>>::new());
-        for pin in pins {
-            let holders = if pin.is_everywhere() { members.iter().copied().collect() } else { pin.allocations };
-            holders.into_iter().for_each(|peer| orders.entry(peer).or_default().push(pin.cid));
-        }
-        Ok((orders, lacking))
-    }
-
-    /// The members, and the absent peers to which pins are allocated.
-    async fn all_holders(&self) -> Result<Orders, ClusterError> {
-        self.check_first_pinset()?;
-        let mut peers = self.parts.consensus.peers().await?;
-        peers.extend(self.state.placements()?.into_keys().flat_map(|placement| placement.peers));
-        Ok(peers.into_iter().map(|peer| (peer, Vec::new())).collect())
     }
 
     fn verify_at(&self, peer: PeerId, cids: Vec<Cid>) -> PageStream<CopyCheck, ClusterError> {

@@ -108,6 +108,7 @@ impl Planner {
     }
 }
 
-fn is_unplaced(minimum: i32, allocations: &[PeerId]) -> bool {
+/// Whether a pin has fewer allocations than its minimum.
+pub(crate) fn is_unplaced(minimum: i32, allocations: &[PeerId]) -> bool {
     usize::try_from(minimum).is_ok_and(|minimum| allocations.len() < minimum)
 }

@@ -25,6 +25,8 @@ pub(crate) struct Findings {
     pub(crate) doubts: BTreeMap<Owner, String>,
     /// The parts that a root needs, and that are not pinned.
     pub(crate) missing: BTreeMap<Whole, Vec<Cid>>,
+    /// The parts that are pinned with fewer copies than a root asks for.
+    pub(crate) below_root: BTreeMap<Whole, Vec<Cid>>,
     /// The parts whose requests do not follow from their root: they are missing, outdated, or have outlived it.
     pub(crate) unsettled: BTreeMap<Whole, BTreeSet<Cid>>,
     /// The parts that are held for uploads which have ended, and that no root claims.
@@ -105,11 +107,13 @@ impl Sharding {
         for wanted in sharded::parts(whole, &shards.unwrap_or_default(), &root.options) {
             findings.needed.insert(wanted.cid);
             let requests = self.state.requests(&wanted.cid)?.by_owner;
+            let is_below = requests.values().all(|request| sharded::is_below_root(request, &root));
             let is_settled = match requests.get(&owner) {
                 Some(own) => sharded::has_same_terms(own, &wanted),
                 None => {
                     findings.claimed.insert(wanted.cid);
-                    requests.get(&Owner::SHARED).is_some_and(|shared| shared.kind.is_part())
+                    let suffices = |shared: &Pin| shared.kind.is_part() && !sharded::is_below_root(shared, &root);
+                    requests.get(&Owner::SHARED).is_some_and(suffices)
                 }
             };
             if !is_settled {
@@ -117,6 +121,8 @@ impl Sharding {
             }
             if !requests.values().any(|request| sharded::keeps_part(&whole.list, request)) {
                 findings.missing.entry(whole).or_default().push(wanted.cid);
+            } else if is_below {
+                findings.below_root.entry(whole).or_default().push(wanted.cid);
             }
         }
         Ok(())

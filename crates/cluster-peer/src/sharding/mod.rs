@@ -1,9 +1,11 @@
 //! Knows the state of sharded content: which uploads are running (`holds`), where roots and parts do not match
-//! (`audit`), and when an earlier form can go (`forms`). The main component changes the pins, in `cluster::sharded`.
+//! (`audit`), what that means for a report (`reports`), and when an earlier form can go (`forms`).
+//! The main component changes the pins, in `cluster::sharded`.
 
 mod audit;
 mod forms;
 mod holds;
+mod reports;
 
 pub(crate) use audit::Findings;
 pub(crate) use forms::Forms;
@@ -13,13 +15,10 @@ use crate::placement::Roster;
 use cluster_component::component::{Consensus, IpfsConnector, PartsHold, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time};
-use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::{Cid, PeerId, Pin, PinType, Requests};
 use holds::Holds;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,9 +26,6 @@ use tokio::sync::Notify;
 
 /// How long the daemon can search for the list of the shards. Every peer should have it.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
-
-/// How long a report waits for an audit that is due.
-const AUDITED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The codec of the CIDs of parts.
 const DAG_CBOR: u64 = 0x71;
@@ -135,19 +131,6 @@ impl Sharding {
         Ok(Arc::clone(&self.findings.lock()))
     }
 
-    /// Runs an audit if there are roots, and the last one is older than a change of sharded content.
-    async fn catch_up(&self) -> Result<(), ClusterError> {
-        if self.findings.lock().changes == self.changes.load(Ordering::SeqCst) {
-            return Ok(());
-        }
-        // Roots are the pins without a placement.
-        if blocking(|| Ok::<_, ClusterError>(self.state.placements()?.values().sum::<u64>() == self.state.len()?))? {
-            return Ok(());
-        }
-        let audited = in_time(&*self.clock, AUDITED_WITHIN, self.audit()).await;
-        audited.ok_or(ClusterError::NotReady("the check is still running; ask again"))?.map(drop)
-    }
-
     /// Whether these requests are those of a part that nothing uses.
     pub(crate) async fn is_unused(&self, requests: &Requests) -> Result<bool, ClusterError> {
         let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(|pin| pin.kind.is_part())) else {
@@ -167,59 +150,6 @@ impl Sharding {
             return Err(ClusterError::Invalid(format!("cannot find out whether a root uses {cid}: {error}")));
         }
         Ok(!findings.claimed.contains(&cid))
-    }
-
-    /// The roots that lack a part, each with its error. If no audit ends in time, they are those of the last one.
-    pub(crate) async fn damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
-        let _health_reports_it = self.catch_up().await;
-        self.still_damaged()
-    }
-
-    /// The roots that lacked a part at the last audit and still do.
-    fn still_damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
-        let findings = Arc::clone(&self.findings.lock());
-        let damage = |(whole, parts): (&Whole, &Vec<Cid>)| {
-            let root = self.root_of(*whole).ok()??;
-            let lacks = |pin: Option<Pin>| !pin.is_some_and(|pin| sharded::keeps_part(&whole.list, &pin));
-            let missing: Vec<&Cid> = parts.iter().filter(|part| self.state.get(part).is_ok_and(lacks)).collect();
-            let error = format!(
-                "the sharded content is damaged: it lacks the pins of {} of its parts, such as {}",
-                missing.len(),
-                missing.first()?
-            );
-            Some((whole.root, (root, error)))
-        };
-        if findings.missing.is_empty() {
-            return BTreeMap::new();
-        }
-        blocking(|| findings.missing.iter().filter_map(damage).collect())
-    }
-
-    /// What an audit finds. It is a problem too if it cannot read a list, or is due and does not end in time.
-    pub(crate) async fn problems(&self) -> Vec<Problem> {
-        let late = self.catch_up().await.err().map(|error| error.to_string());
-        let findings = Arc::clone(&self.findings.lock());
-        let unread = blocking(|| findings.unread.iter().find(|(root, _)| self.state.contains(root) != Ok(false)));
-        let unchecked = unread.map(|(_, error)| error.clone()).or(late).map(|cause| {
-            let text = format!("it is not known whether all sharded pins have their shards: {cause}");
-            Problem::new(ProblemKind::NoEvidence, text)
-        });
-        let damaged = self.still_damaged();
-        let damage = damaged.keys().next().map(|root| {
-            let advice = "the cluster pins them again. If their blocks are gone, add the content again with --shard";
-            let text = format!("sharded pins that lack shards: {}, such as {root}; {advice}", damaged.len());
-            Problem::new(ProblemKind::MissingShards, text).of_pins(damaged.len() as u64)
-        });
-        let left: Vec<&Cid> =
-            blocking(|| findings.leftovers.iter().filter(|part| self.state.contains(part) == Ok(true)).collect());
-        let leftovers = left.first().map(|part| {
-            let advice = "unless a Go peer or an earlier build is adding them, remove them with `ipfs-cluster-ctl --enc \
-                          json pin ls --filter shard-pin,clusterdag-pin | ipfs-cluster-ctl pin rm -f -`, which refuses \
-                          those that are in use";
-            let text = format!("leftover shards that no root uses: {}, such as {part}; {advice}", left.len());
-            Problem::new(ProblemKind::LeftoverShards, text).of_pins(left.len() as u64)
-        });
-        damage.into_iter().chain(leftovers).chain(unchecked).collect()
     }
 }
 

@@ -71,6 +71,24 @@ impl Sharded {
         self.cluster.ask(1, |c| c.health()).expect("a report").status
     }
 
+    /// Whether `health`, `verify ROOT`, `verify --all` and `explain` each find the first file in order.
+    fn verdicts(&self) -> [bool; 4] {
+        let is_whole = |cid| {
+            let reports = self.cluster.ask(1, |c| c.verify(cid).try_concat()).expect("reports");
+            reports.iter().all(|report| report.result != CheckResult::Missing)
+        };
+        let summary = self.cluster.ask(1, |c| async move { c.explain(root(1)).await }).expect("explained").summary;
+        [self.health() == Condition::Ok, is_whole(Some(root(1))), is_whole(None), summary.starts_with("All ")]
+    }
+
+    /// Changes only the root, as a peer does that is killed after that.
+    fn raise_root(&self, copies: i32) {
+        let mut raised = self.pins()[&root(1)].clone();
+        raised.options.replication_factor_min = copies;
+        raised.options.replication_factor_max = copies;
+        self.edit(vec![Edit::Request(Owner::SHARED, raised)]);
+    }
+
     fn is_in_order(&self) -> bool {
         self.uploads
             .check_roots(&self.pins())
@@ -198,6 +216,19 @@ fn shards_follow_their_root_also_without_room_for_more_copies_and_that_is_not_ok
     let shard = &world.pins()[&shard];
     assert_eq!((shard.options.replication_factor_min, shard.allocations.len()), (3, 2));
     assert_eq!(world.health(), Condition::Degraded);
+}
+
+#[test]
+fn shards_that_have_not_followed_their_root_to_more_copies_are_reported_until_they_do() {
+    for copies in [3, -1] {
+        for world in [Sharded::with(&[1]), Sharded::with(&[1]).written_by_earlier_version()] {
+            world.raise_root(copies);
+            assert_eq!(world.verdicts(), [false; 4], "{copies}");
+
+            world.cluster.run(120);
+            assert_eq!(world.verdicts(), [true; 4], "{copies}");
+        }
+    }
 }
 
 #[test]
