@@ -16,7 +16,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(10);
 const LOOKED_FOR_EVERY: Duration = Duration::from_millis(200);
 
 impl MainCluster {
-    async fn choice(&self) -> Result<Choice, ClusterError> {
+    pub(super) async fn choice(&self) -> Result<Choice, ClusterError> {
         Ok(self.planner.choice(self.roster.facts_of_present().await?))
     }
 

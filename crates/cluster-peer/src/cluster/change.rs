@@ -2,6 +2,7 @@
 
 use super::MainCluster;
 use super::pin::{Check, invalid};
+use super::requests::copies;
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
@@ -74,12 +75,11 @@ impl MainCluster {
         }
         requests::check_size(&after).map_err(invalid)?;
         let (old, mut new) = before.pin().zip(after.pin()).ok_or(ClusterError::NotPinned)?;
-        let copies = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
+        let has_other_copies = copies(&new) != copies(&old);
         // An owner's pin can have met a part in a conflict.
         match if new.kind.is_part() && only.is_some() { labelled.kind } else { new.kind } {
-            PinType::Data | PinType::Meta if copies(&new) == copies(&old) => {}
-            PinType::Data => after.allocations = self.allocate(&new, Some(old.clone())).await?,
-            PinType::Meta => self.check_copies(&new).await?,
+            PinType::Data if has_other_copies => after.allocations = self.allocate(&new, Some(old)).await?,
+            PinType::Data | PinType::Meta => {}
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }
         new.allocations.clone_from(&after.allocations);
@@ -88,6 +88,9 @@ impl MainCluster {
             PinType::Meta => Some(Box::pin(self.checked_root(new.clone(), None)).await?),
             _ => None,
         };
+        if let Some(root) = root.as_ref().filter(|_| has_other_copies) {
+            Box::pin(self.check_copies(root)).await?;
+        }
         Ok(Change::pinning(new, edits, (after, root)))
     }
 }

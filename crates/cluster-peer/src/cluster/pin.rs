@@ -85,8 +85,9 @@ impl MainCluster {
             // In a box, because it is rare and large.
             return Box::pin(async {
                 let root = self.checked(&Owner::SHARED, root, existing.as_ref(), now).await?;
+                let root = self.checked_root(root, None).await?;
                 self.check_copies(&root).await?;
-                Ok(Change::shared(root.clone(), Logged::Root(Box::new(self.checked_root(root, None).await?))))
+                Ok(Change::shared(root.pin.clone(), Logged::Root(Box::new(root))))
             })
             .await;
         }

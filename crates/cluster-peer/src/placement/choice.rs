@@ -10,7 +10,7 @@ use cluster_core::allocate::facts::Facts;
 use cluster_core::allocate::request::Metrics;
 use cluster_core::allocate::room::Room;
 use cluster_core::allocate::{Peers, Shortage, Wanted, classify, conclude, wanted};
-use cluster_types::{Cid, PeerId, Pin, Timestamp};
+use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The metric by which free space is known.
@@ -53,12 +53,36 @@ impl Planner {
 
     /// Chooses the peers for a pin that a client has asked for. `stored` are the allocations that its CID has now.
     pub(crate) fn allocate(&self, choice: &Choice, pin: &Pin, stored: &[PeerId]) -> Result<Vec<PeerId>, ClusterError> {
-        let (min, max) = (pin.options.replication_factor_min, pin.options.replication_factor_max);
         // Former holders of a CID that is not pinned can still have its blocks, and need no room.
         let bytes = if stored.is_empty() { 0 } else { self.size_of(pin)? };
         let mut assigned = self.assigned.lock();
         assigned.follow(choice);
-        let peers = self.sorted(choice, &assigned.room, pin, stored);
+        self.allocate_in(&mut assigned.room, choice, pin, stored, bytes)
+    }
+
+    /// Fails unless all of these pins together can get their copies. Each has the allocations that its CID has now.
+    pub(crate) fn check_room(&self, choice: &Choice, pins: &[Pin]) -> Result<(), ClusterError> {
+        let mut room = {
+            let mut assigned = self.assigned.lock();
+            assigned.follow(choice);
+            assigned.room.clone()
+        };
+        pins.iter().try_for_each(|pin| {
+            self.allocate_in(&mut room, choice, pin, &pin.allocations, self.size_of(pin)?).map(drop)
+        })
+    }
+
+    fn allocate_in(
+        &self,
+        room: &mut Room,
+        choice: &Choice,
+        pin: &Pin,
+        stored: &[PeerId],
+        bytes: u64,
+    ) -> Result<Vec<PeerId>, ClusterError> {
+        let min = pin.options.replication_factor_min;
+        let max = pin.options.replication_factor_max;
+        let peers = self.sorted(choice, room, pin, stored);
         let wanted = wanted(&peers, stored.len(), min, max).map_err(too_few)?;
         let mut order = Vec::new();
         if let Wanted::More { needed, wanted } = wanted {
@@ -72,19 +96,20 @@ impl Planner {
             }
             // Peers that are named can have the blocks, as after an upload.
             let named = pin.options.user_allocations.as_deref().unwrap_or_default();
-            order.retain(|peer| named.contains(peer) || assigned.room.free(peer).is_none_or(|free| free >= bytes));
+            order.retain(|peer| named.contains(peer) || room.free(peer).is_none_or(|free| free >= bytes));
             if order.len() < needed {
                 return Err(AllocationError::NoRoom { needed, bytes, available: order.len() }.into());
             }
         }
         let allocations = conclude(&peers, stored, wanted, &order);
-        assigned.room.assign(stored, &allocations, bytes);
+        room.assign(stored, &allocations, bytes);
         Ok(allocations)
     }
 
-    /// The size that the cluster has recorded, or 0.
+    /// The size that the cluster has recorded, or else the one with which a shard was uploaded, or 0.
     pub(super) fn size_of(&self, pin: &Pin) -> Result<u64, StateError> {
-        Ok(blocking(|| known::size(&*self.state, pin))?.unwrap_or(0))
+        let uploaded = if pin.kind == PinType::Shard { pin.options.shard_size } else { 0 };
+        Ok(blocking(|| known::size(&*self.state, pin))?.unwrap_or(uploaded))
     }
 
     /// The peers that do not hold a pin and could take it, the best first.

@@ -10,6 +10,7 @@ mod sweep;
 
 use super::MainCluster;
 use super::pin::invalid;
+use super::requests::copies;
 use crate::pinlog::Change;
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
@@ -55,15 +56,30 @@ impl MainCluster {
             // A root has only the shared request. So an upload by a user cannot lower its copies.
             requests::extend(&mut pin, earlier, *uploader == Owner::SHARED && requests::names_copies(asked));
         }
+        let root = self.checked_root(pin.clone(), existing.as_ref()).await?;
         if order.hold.is_none() {
-            self.check_copies(&pin).await?;
+            self.check_copies(&root).await?;
         }
-        Ok(Change::shared(pin.clone(), self.checked_root(pin, existing.as_ref()).await?))
+        Ok(Change::shared(pin, root))
     }
 
-    /// Fails unless enough peers can take the shards of a root.
-    pub(super) async fn check_copies(&self, root: &Pin) -> Result<(), ClusterError> {
-        self.allocate(&Pin::new(root.cid, root.options.clone()), None).await.map(drop)
+    /// Fails unless enough peers can take the shards of a root, and have room for their further copies.
+    pub(super) async fn check_copies(&self, Root { pin: root, shards, .. }: &Root) -> Result<(), ClusterError> {
+        if root.is_everywhere() {
+            return Ok(());
+        }
+        self.allocate(&Pin::new(root.cid, root.options.clone()), None).await?;
+        let choice = self.choice().await?;
+        blocking(|| {
+            let pins = shards.iter().filter_map(|shard| self.state.get(shard).transpose());
+            let mut pins = pins.collect::<Result<Vec<Pin>, _>>()?;
+            pins.retain(|shard| !shard.is_everywhere() && shard.allocations.len() < copies(root).0);
+            for shard in &mut pins {
+                requests::copy_factors(shard, root);
+                shard.options.user_allocations.clone_from(&root.options.user_allocations);
+            }
+            self.planner.check_room(&choice, &pins)
+        })
     }
 
     /// Reads the shards of a root that is about to be logged, and fails unless all can be pinned.

@@ -4,7 +4,7 @@ use crate::cluster::MainCluster;
 use crate::cluster::pin::invalid;
 use crate::cluster::requests::{copies, setting, with_holders};
 use crate::pinlog::Change;
-use cluster_component::errors::{AllocationError, ClusterError};
+use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::requests;
 use cluster_core::pinset::sharded::{self, Whole};
@@ -146,8 +146,8 @@ impl MainCluster {
         after.allocations = match peers.len() >= min && (keeps_copies || !request.allocations.is_empty()) {
             true => peers,
             false => match self.allocate_with(request, held, &after).await {
-                // The root has changed already. Its part follows it, and so shows that it lacks copies.
-                Err(ClusterError::Allocation(AllocationError::NoRoom { .. })) => peers,
+                // The root has changed already. Its part follows it, and the planner adds the peers when it can.
+                Err(ClusterError::Allocation(_)) if !peers.is_empty() => peers,
                 chosen => chosen?,
             },
         };

@@ -8,7 +8,8 @@ use cluster_component::ports::Clock as _;
 use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::integrity::CheckResult;
 use cluster_types::{
-    Cid, Condition, DrainOrder, DrainState, Edit, Owner, Pin, PinMode, PinOptions, PinType, Purpose, TrackerStatus,
+    Cid, Condition, DrainOrder, DrainState, Edit, Owner, Pin, PinMode, PinOptions, PinType, Purpose, RepoStat,
+    TrackerStatus,
 };
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
@@ -202,20 +203,36 @@ fn a_root_whose_list_cannot_be_read_is_not_ok_and_is_repaired_soon_after_it_can(
 }
 
 #[test]
-fn shards_follow_their_root_also_without_room_for_more_copies_and_that_is_not_ok() {
+fn a_root_gets_more_copies_only_if_there_is_room_for_all_its_shards_together() {
     let world = Sharded::with(&[1]);
     world.cluster.run(10);
-    let shard = world.parts(1)[0];
-    let key = complete::key(&world.pins()[&shard]).expect("a key");
-    world.edit(vec![Complete { bytes: Some(u64::MAX) }.edit(key)]);
+    let shards = Vec::from_iter(world.pins().into_values().filter(|pin| pin.kind == PinType::Shard));
+    let holders = vec![world.cluster.id(0), world.cluster.id(1)];
+    let sized = |shard| Complete { bytes: Some(1_000) }.edit(complete::key(shard).expect("a key"));
+    world.edit(shards.iter().flat_map(|shard| [sized(shard), Edit::Place(shard.cid, holders.clone())]).collect());
+    let raise = |storage_max| {
+        world.cluster.peers[2].daemon.world().repo = RepoStat { repo_size: 0, storage_max };
+        world.cluster.run(60);
+        let raised = Pin::new(root(1), super::cluster::copies(3));
+        let is_accepted = world.cluster.ask(1, |c| async move { c.pin(raised).await }).is_ok();
+        (is_accepted, world.pins()[&root(1)].options.replication_factor_min)
+    };
 
-    let raised = Pin::new(root(1), super::cluster::copies(3));
-    world.cluster.ask(1, |c| async move { c.pin(raised).await }).expect("pinned");
-    world.cluster.run(90);
+    let needed = 1_000 * shards.len() as u64;
+    assert_eq!([needed - 1, needed].map(raise), [(false, 2), (true, 3)]);
+    assert!(shards.iter().all(|shard| world.pins()[&shard.cid].allocations.len() == 3));
+}
 
-    let shard = &world.pins()[&shard];
-    assert_eq!((shard.options.replication_factor_min, shard.allocations.len()), (3, 2));
-    assert_eq!(world.health(), Condition::Degraded);
+#[test]
+fn shards_follow_their_root_also_without_peers_for_more_copies_and_that_is_not_ok() {
+    let world = Sharded::with(&[1]);
+
+    world.raise_root(4);
+    world.cluster.run(120);
+
+    let shard = &world.pins()[&world.parts(1)[0]];
+    assert_eq!((shard.options.replication_factor_min, shard.allocations.len()), (4, 3));
+    assert_eq!(world.verdicts(), [false; 4]);
 }
 
 #[test]
