@@ -5,7 +5,7 @@ use super::options::POLL;
 use crate::cli::Wait;
 use crate::failure::Failure;
 use crate::format::{Progress, Show, human};
-use cluster_client::{ClientError, WaitFor};
+use cluster_client::{ClientError, WaitError, WaitFor};
 use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus};
 use futures::TryStreamExt;
 use std::time::{Duration, Instant};
@@ -88,7 +88,10 @@ pub(super) async fn wait(
         for shard in shards {
             watch(shard.cid).await?;
         }
-        Ok(client.status(&cid, false).await?)
+        // The list leaves out shards that have lost their pins. The root has an error then.
+        let info = client.status(&cid, false).await?;
+        let is_damaged = info.peer_map.values().any(|peer| peer.status == TrackerStatus::PIN_ERROR);
+        if is_damaged { Err(WaitError::Failed(target)) } else { Ok(info) }
     };
     let reached = match timeout.0 {
         ..=0 => Ok(reached.await),
