@@ -12,6 +12,8 @@ pub enum Witness {
     Ahead,
     /// It has nothing more, but no pins, or may itself lack the pinset.
     New,
+    /// It has pins and nothing more, but is of a kind that does not say whether it is new.
+    Unvouched,
     /// It has the pinset, and this peer has heard of all of it.
     Level,
 }
@@ -34,11 +36,17 @@ impl Arrival {
     #[must_use]
     pub fn of(witnesses: &[Witness], has_pins: bool, is_early: bool) -> Self {
         let any = |witness| witnesses.contains(&witness);
+        let has_no_more = |witness: &Witness| match witness {
+            Witness::New | Witness::Unvouched => true,
+            // The reference does not announce what another peer has just announced.
+            Witness::Unknown => !is_early && any(Witness::Unvouched),
+            _ => false,
+        };
         if witnesses.is_empty() && !has_pins {
             Self::Alone
-        } else if any(Witness::Level) || witnesses.iter().all(|witness| *witness == Witness::New) {
+        } else if any(Witness::Level) || witnesses.iter().all(has_no_more) {
             Self::Complete
-        } else if any(Witness::Ahead) || any(Witness::Unknown) && is_early {
+        } else if any(Witness::Ahead) || any(Witness::Unknown) && is_early && !any(Witness::Unvouched) {
             Self::Awaited
         } else {
             Self::Unproven
@@ -75,6 +83,9 @@ mod tests {
             ([New, New], Complete),
             ([New, Down], Unproven),
             ([New, Ahead], Awaited),
+            ([Unvouched, New], Complete),
+            ([Unvouched, Down], Unproven),
+            ([Unvouched, Ahead], Awaited),
             ([Down, Down], Unproven),
         ];
         for (witnesses, arrival) in cases {
@@ -99,5 +110,9 @@ mod tests {
     #[test]
     fn a_member_that_does_not_say_delays_readiness_only_until_it_would_have_announced_its_pins() {
         assert_eq!([true, false].map(|is_early| Arrival::of(&[Unknown], false, is_early)), [Awaited, Unproven]);
+        assert_eq!(
+            [true, false].map(|is_early| Arrival::of(&[Unvouched, Unknown], true, is_early)),
+            [Unproven, Complete]
+        );
     }
 }

@@ -225,7 +225,9 @@ impl MainCluster {
             }
             Some(Err(_)) | None => Witness::Down,
         };
-        (witness, awaited.unwrap_or_default())
+        // A follower cannot remove the members that are gone, so it would wait for good.
+        let is_unvouched = witness == Witness::Level && awaited.is_none() && !self.config.follower_mode;
+        (if is_unvouched { Witness::Unvouched } else { witness }, awaited.unwrap_or_default())
     }
 
     /// The reference does not announce what another peer has just announced. It shows its pins only by their statuses, and
