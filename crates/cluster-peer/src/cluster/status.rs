@@ -9,6 +9,8 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{
     Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, RpcErrorKind, Target, UnaryMethod,
 };
+use cluster_component::tasks::blocking;
+use cluster_core::allocate::facts::Reach;
 use cluster_types::copies::PeerCopy;
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, PinInfoShort, PinType, Timestamp, TrackerStatus};
 use futures::StreamExt;
@@ -33,6 +35,17 @@ impl MainCluster {
             return Ok(BTreeSet::from([self.parts.rpc.me()]));
         }
         Ok(self.parts.consensus.peers().await?)
+    }
+
+    /// Whether all members that the cluster relies on answer, and have a daemon that does. Only then does it mean something
+    /// that none of them reports a copy, or an error.
+    pub(super) async fn do_all_answer(&self) -> Result<bool, ClusterError> {
+        let facts = self.roster.facts_of_present().await?;
+        let mut members = self.roster.voters().await?;
+        members.extend(blocking(|| self.state.placements())?.into_keys().flat_map(|placement| placement.peers));
+        members.retain(|peer| !self.parts.consensus.has_left(peer));
+        let is_up = |peer| facts.of(peer).reach == Reach::Up && !self.parts.rpc.is_silent(peer);
+        Ok(members.iter().all(is_up) && self.census.answering(members.clone()).await == members)
     }
 
     /// Asks the peers that hold a pin. `M` is `Status`, or `Recover`, which also returns the status.

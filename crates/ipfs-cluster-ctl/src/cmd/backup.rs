@@ -106,7 +106,7 @@ fn summary(command: &Backup, totals: &BackupTotals) -> Option<String> {
     let dry = |is_dry_run: bool| if is_dry_run { "Dry run: nothing was changed. " } else { "" };
     Some(match command {
         Backup::Ls => return None,
-        Backup::Create => format!("Uploaded {bytes}. Pins: {pins} whole, {pins_failed} lacking content."),
+        Backup::Create => format!("Uploaded {bytes}. Pins: {pins} saved, {pins_failed} lacking content."),
         Backup::Verify => format!(
             "Read {bytes}. Objects: {objects_damaged} damaged or missing. Pins: {pins} whole, {pins_failed} damaged."
         ),

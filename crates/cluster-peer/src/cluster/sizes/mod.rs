@@ -41,10 +41,11 @@ impl MainCluster {
         Ok(pins.iter().zip(sizes).map(|(pin, size)| size.or_else(|| reported(pin))).collect())
     }
 
-    /// Whether no peer has ever had the content of a pin.
+    /// Whether no peer has ever had the content of a pin. One that does not answer can have it as a part of another pin.
     pub(super) async fn is_awaited(&self, pin: &Pin) -> Result<bool, ClusterError> {
         let tally = self.ask_holders([pin]).await?;
-        Ok(blocking(|| known::has_never_arrived(&*self.state, pin, tally.of(&pin.cid)))?)
+        Ok(blocking(|| known::has_never_arrived(&*self.state, pin, tally.of(&pin.cid)))?
+            && self.do_all_answer().await?)
     }
 
     /// Parts of sharded content count as complete without a record.

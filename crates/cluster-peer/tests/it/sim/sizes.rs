@@ -100,6 +100,25 @@ fn content_that_is_lost_is_critical_and_content_that_has_never_arrived_is_not() 
 }
 
 #[test]
+fn a_backup_can_do_without_content_only_while_all_members_answer() {
+    for mut cluster in clusters() {
+        cluster.make_unavailable(2);
+        let pin = cluster.pin_at(0, 2, cluster.id(0));
+        cluster.run(300);
+        let has_never_arrived = |cluster: &Cluster| {
+            let pin = pin.clone();
+            cluster.ask(0, |c| async move { c.has_never_arrived(pin).await }).expect("an answer")
+        };
+        assert!(has_never_arrived(&cluster));
+
+        cluster.crash(2);
+        assert!(!has_never_arrived(&cluster));
+        cluster.run(100);
+        assert!(!has_never_arrived(&cluster));
+    }
+}
+
+#[test]
 fn pins_from_before_the_records_count_as_complete_and_get_their_sizes() {
     for mut cluster in clusters() {
         cluster.make_unavailable(2);
