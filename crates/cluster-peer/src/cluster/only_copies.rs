@@ -5,6 +5,7 @@ use super::readiness::LACKS_PINSET;
 use cluster_component::errors::ClusterError;
 use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
+use cluster_types::health::PinsetState;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::TryStreamExt;
 use std::collections::BTreeSet;
@@ -27,7 +28,11 @@ impl MainCluster {
             let is_counted_here = |pin: &&Pin| {
                 Placement::of(pin).is_some_and(|at| is_its(&at) && facts.holders(&at).first() == Some(&other))
             };
-            let mut pages = Arc::clone(&self.planner).lacking_at(other);
+            // A peer does not list the pins that it has not received.
+            let mut pages = match self.health.compare_pinset(other).await {
+                PinsetState::Same => Arc::clone(&self.planner).lacking_at(other),
+                _ => self.planner.wanted_at(other),
+            };
             while let Some(page) = pages.try_next().await? {
                 let cids: Vec<Cid> = page.iter().filter(is_counted_here).map(|pin| pin.cid).collect();
                 let survey = self.census.survey(&mut others, &cids).await;

@@ -21,10 +21,15 @@ const LACKING: TrackerStatus = TrackerStatus(
 );
 
 impl Planner {
+    /// All pins that a member should hold.
+    pub(crate) fn wanted_at(&self, peer: PeerId) -> PageStream<Pin, ClusterError> {
+        self.placed(Arc::new(move |at| at.is_everywhere() || at.peers.contains(&peer))).err_into().boxed()
+    }
+
     /// The pins of which a peer has no copy yet. If another peer does not list them in time, all its pins count.
     pub(crate) fn lacking_at(self: Arc<Self>, peer: PeerId) -> PageStream<Pin, ClusterError> {
         if self.rpc.is_silent(&peer) {
-            return self.pins_of(peer).err_into().boxed();
+            return self.wanted_at(peer);
         }
         let statuses = self.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), LACKING);
         let pages = stream::unfold(Some((self, statuses)), move |list| async move {
@@ -34,7 +39,7 @@ impl Planner {
                 Some(None) => return None,
                 Some(Some(Ok(page))) => page,
                 Some(Some(Err(error))) if is_own => return Some((stream::iter([Err(error.into())]).boxed(), None)),
-                _ => return Some((this.pins_of(peer).err_into().boxed(), None)),
+                _ => return Some((this.wanted_at(peer), None)),
             };
             let pins: Result<Vec<Pin>, _> =
                 blocking(|| page.iter().filter_map(|info| this.state.get(&info.cid).transpose()).collect());
