@@ -78,10 +78,18 @@ pub struct DrainProgress {
 pub struct Waiting {
     /// The reason.
     pub reason: String,
-    /// The number of pins.
+    /// The number of pins; 0 if the reason is not about single pins.
     pub pins: u64,
     /// One of them.
     pub example: Cid,
+}
+
+impl Waiting {
+    /// A reason for which the whole work waits. Its example is the CID of no content.
+    #[must_use]
+    pub fn without_pins(reason: String) -> Self {
+        Self { reason, pins: 0, example: Cid(Default::default()) }
+    }
 }
 
 /// Pins that a peer keeps although they are allocated to others, because too few of those hold them.

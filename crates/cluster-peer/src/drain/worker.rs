@@ -9,7 +9,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::worker::WorkerRecord;
 use cluster_core::drain::pace::Left;
 use cluster_core::drain::{Drain, HandOver, Measured, Next};
-use cluster_types::DrainProgress;
+use cluster_types::{DrainProgress, Waiting};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -76,6 +76,7 @@ impl Drainer<'_> {
                 Err(error) => {
                     tracing::warn!(%error, "cannot determine the drain progress");
                     record.inspect(|record| record.failed(&error));
+                    self.own.progress.lock().waiting = vec![Waiting::without_pins(error.to_string())];
                     if machine.time_left(clock.now().mono) == Some(Duration::ZERO) {
                         return;
                     }

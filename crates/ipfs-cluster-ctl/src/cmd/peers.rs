@@ -209,11 +209,11 @@ pub(super) fn so_far(progress: &DrainProgress) -> String {
     if let Some(seconds) = progress.seconds_left.filter(|seconds| *seconds > 0) {
         text += &format!(", about {} to go", human::span(seconds));
     }
-    if progress.pins_left == 0 {
+    if progress.pins_left == 0 && progress.waiting.is_empty() {
         text += "; looking for more, and waiting until no client uploads to this peer";
     }
     for waiting in &progress.waiting {
-        text += &format!("; {} (such as {}): {}", human::count(waiting.pins, "pin"), waiting.example, waiting.reason);
+        text += &format!("; {}", human::waiting(waiting));
     }
     cluster_cli::terminal::harmless(&text)
 }

@@ -93,6 +93,14 @@ pub(crate) fn people(by: &Actor, of: Option<&Owner>) -> Vec<String> {
     parts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}")).collect()
 }
 
+/// Why a drain waits, with the pins that this concerns.
+pub(crate) fn waiting(waiting: &cluster_types::Waiting) -> String {
+    match waiting.pins {
+        0 => waiting.reason.clone(),
+        pins => format!("{} (such as {}): {}", count(pins, "pin"), waiting.example, waiting.reason),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

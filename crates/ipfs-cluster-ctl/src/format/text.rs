@@ -319,13 +319,7 @@ impl Text for DrainProgress {
             line!(out, "  > Done: {}, {speed}/s", human::pins(self.pins_done, self.bytes_done));
             line!(out, "  > Time left: {time}");
             for waiting in &self.waiting {
-                line!(
-                    out,
-                    "  > Waiting: {} (such as {}): {}",
-                    human::count(waiting.pins, "pin"),
-                    waiting.example,
-                    waiting.reason
-                );
+                line!(out, "  > Waiting: {}", human::waiting(waiting));
             }
         }
         out

@@ -77,7 +77,7 @@ export function drainProgress(drain) {
   if (drain.state === "drained") return h("p", `${peerName(drain)} is drained. It can be switched off or removed.`);
   const text = `Draining ${peerName(drain)}: ${count(drain.pins_left, "pin")} to move, ${bytes(drain.bytes_per_second)}/s, ${timeLeft(drain.seconds_left)}.`;
   const bar = h("progress", { "aria-label": "Pins moved", value: drain.pins_done, max: drain.pins_done + drain.pins_left });
-  return [h("p", text), bar, drain.waiting.map((waiting) => h("small", `${count(waiting.pins, "pin")}: ${waiting.reason}`))];
+  return [h("p", text), bar, drain.waiting.map((waiting) => h("small", waiting.pins ? `${count(waiting.pins, "pin")}: ${waiting.reason}` : waiting.reason))];
 }
 
 /** @param {Space} space */
