@@ -108,6 +108,7 @@ impl BlockAdder {
         if params.no_pin {
             return Ok(());
         }
+        quota.iter().try_for_each(QuotaCounter::count_shared)?;
         for root in &roots {
             let origin = match params.format {
                 AddFormat::Car => Origin::CarFiles { has_root: !absent.contains(root) },

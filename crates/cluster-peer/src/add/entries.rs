@@ -246,7 +246,7 @@ impl<'a> Entries<'a> {
 
     pub(super) async fn send(&mut self, blocks: impl IntoIterator<Item = dag::Block>) -> Result<(), ClusterError> {
         for block in blocks {
-            self.quota.iter_mut().try_for_each(|quota| quota.count(block.data.len()))?;
+            self.quota.iter_mut().try_for_each(|quota| quota.count(&block))?;
             self.connector.iter().try_for_each(|connector| connector.check_allowed(&Cid(block.cid)))?;
             let block = Block::verified(Cid(block.cid), block.data);
             let line = match &mut self.sink {

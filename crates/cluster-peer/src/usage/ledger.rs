@@ -78,7 +78,7 @@ impl Ledger {
         self.check_counted().map(|()| self.books.lock().used.get(owner).copied().unwrap_or_default())
     }
 
-    pub(super) fn check_counted(&self) -> Result<(), ClusterError> {
+    pub(crate) fn check_counted(&self) -> Result<(), ClusterError> {
         let counting = ClusterError::NotReady("this peer is counting the pins of its users: retry in a moment");
         self.books.lock().is_counted.then_some(()).ok_or(counting)
     }
@@ -142,10 +142,10 @@ impl Ledger {
         Ok(())
     }
 
-    /// `counted` is what this peer knows apart from the records of the cluster.
+    /// `counted` is what this peer knows apart from the record of the cluster, which replaces it.
     fn charge(&self, requests: &Requests, counted: Size) -> Result<Charge, StateError> {
         let mut charge = Charge::of(requests, counted);
-        if let Some(pin) = requests.pin().filter(|_| charge.lacks_size())
+        if let Some(pin) = requests.pin().filter(|_| !charge.owners.is_empty())
             && let Some(bytes) = known::size(&*self.state, &pin)?
         {
             charge.size = Size { is_complete: true, bytes };
@@ -165,19 +165,23 @@ impl Ledger {
         }
     }
 
+    /// Counts every CID that has a charge again, with the sizes that were recorded since.
+    pub(crate) async fn count_charged(&self) -> Result<(), StateError> {
+        page_by_page(|after| {
+            let page = usage::cids(&*self.store, CHARGES, after.as_ref(), PAGE_MAX)?;
+            self.count(page.iter().map(|cid| (*cid, Size::default()))).map(|()| page.last().copied())
+        })
+        .await
+    }
+
     /// Counts every CID that has a charge, and every one that should have one.
     pub(super) async fn count_all(&self) -> Result<(), StateError> {
-        let count = |cids: &mut dyn Iterator<Item = Cid>| self.count(cids.map(|cid| (cid, Size::default())));
-        let charged = |after: Option<Cid>| {
-            let page = usage::cids(&*self.store, CHARGES, after.as_ref(), PAGE_MAX)?;
-            count(&mut page.iter().copied()).map(|()| page.last().copied())
-        };
         let pinned = |after: Option<Cid>| {
             let page = self.state.requests_page(after.as_ref(), PAGE_MAX)?;
-            let mut owned = page.iter().filter(|requests| !requests.is_plain()).filter_map(Requests::cid);
-            count(&mut owned).map(|()| page.last().and_then(Requests::cid))
+            let owned = page.iter().filter(|requests| !requests.is_plain()).filter_map(Requests::cid);
+            self.count(owned.map(|cid| (cid, Size::default()))).map(|()| page.last().and_then(Requests::cid))
         };
-        page_by_page(charged).await?;
+        self.count_charged().await?;
         page_by_page(pinned).await?;
         let mut batch = Batch::new();
         batch.put(Table::Feed, COUNTED, Vec::new());

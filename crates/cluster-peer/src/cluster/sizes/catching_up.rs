@@ -56,6 +56,9 @@ impl CatchingUp {
             measuring += self.now() - begun;
             tokio::task::yield_now().await;
         }
+        if cluster.ledger.check_counted().is_ok() {
+            cluster.ledger.count_charged().await?;
+        }
         self.remove_left_over().await?;
         Ok(measuring)
     }

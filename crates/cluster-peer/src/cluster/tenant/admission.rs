@@ -89,7 +89,7 @@ impl TenantView {
                 "the owner is not a user of the cluster: see `ipfs-cluster-ctl user ls`".into(),
             ));
         }
-        let known = Charge::of(&requests, known).size;
+        let known = if known.is_complete { known } else { Charge::of(&requests, known).size };
         let size =
             if known.is_complete { known } else { size.max(known).max(self.size_in_cluster(cid, &requests).await?) };
 

@@ -107,3 +107,16 @@ fn proc_an_import_keeps_the_users_and_counts_their_pins_again() {
         );
     }
 }
+
+#[test]
+fn proc_a_block_that_an_upload_repeats_counts_once() {
+    let [member] = cluster("crdt");
+    let [_, ann, _] = member.add_team();
+    member.set_user("ann", &json!({"quota_bytes": 20_000}));
+
+    member.upload(&ann, "raw-leaves=true&chunker=size-10000", &tree::bytes(1, 10_000).repeat(10));
+
+    let charged = member.usage(&ann)[1].clone();
+    assert!(charged.as_u64() > Some(10_000), "{charged}");
+    becomes(|| member.ask(&ann, "GET /allocations?sizes=true").one()["size_bytes"].clone(), charged);
+}
