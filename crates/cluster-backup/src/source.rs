@@ -72,13 +72,28 @@ impl Members {
         Self { rpc, failed: RefCell::default() }
     }
 
+    /// Those of these blocks that a member has. Nothing is fetched, and a peer that has failed is not asked again.
+    pub(crate) async fn stored(&self, cids: &[Cid]) -> Result<Found> {
+        let mut found = Found::default();
+        for peer in self.peers_for(&[]).await? {
+            let lacking = found.lacking(cids);
+            if lacking.is_empty() || self.failed.borrow().contains(&peer) {
+                continue;
+            }
+            if self.ask(peer, lacking, &mut found).await.is_err() {
+                self.failed.borrow_mut().insert(peer);
+            }
+        }
+        Ok(found)
+    }
+
     /// The holders of a pin, and then the other trusted members, because the content may have moved.
-    async fn peers_for(&self, pin: &Pin) -> Result<Vec<PeerId>> {
+    async fn peers_for(&self, holders: &[PeerId]) -> Result<Vec<PeerId>> {
         let mut peers = BTreeSet::from_iter(self.rpc.call::<Consensus::TrustedPeers>(Target::Local, ()).await?);
-        peers.extend(pin.allocations.iter().copied().chain([self.rpc.me()]));
+        peers.extend(holders.iter().copied().chain([self.rpc.me()]));
         let mut peers = Vec::from_iter(peers);
         let failed = self.failed.borrow();
-        peers.sort_by_key(|peer| (failed.contains(peer), !pin.allocations.contains(peer), *peer != self.rpc.me()));
+        peers.sort_by_key(|peer| (failed.contains(peer), !holders.contains(peer), *peer != self.rpc.me()));
         Ok(peers)
     }
 
@@ -127,7 +142,7 @@ impl Source for Members {
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found> {
         let mut found = Found::default();
         let mut must_fetch = false;
-        for peer in self.peers_for(pin).await? {
+        for peer in self.peers_for(&pin.allocations).await? {
             if let Err(error) = self.ask(peer, found.lacking(cids), &mut found).await {
                 // Peers of the reference and of earlier versions do not have the call.
                 must_fetch |=

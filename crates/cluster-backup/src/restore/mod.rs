@@ -2,12 +2,14 @@
 //! So it can be repeated, and then continues where it was interrupted. It never writes to the location.
 //!
 //! This file chooses the backup and the requests. `pins` restores them through the peer's adder, with blocks from
-//! `reader`; `users` restores the records.
+//! `reader`, which downloads each once (`claims`); `users` restores the records.
 
+mod claims;
 mod pins;
 pub(crate) mod reader;
 mod users;
 
+use self::claims::Claims;
 use self::pins::Restorer;
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
@@ -31,7 +33,8 @@ pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &Restore
     job.report(BackupReport::Backup(backup.summary())).await;
     job.unless_damaged(backup.check_manifest()).await?;
     let catalog = Catalog::load(job, Purpose::Reading).await?;
-    let restorer = Restorer { job, rpc, adder, catalog: &catalog, is_dry_run: order.is_dry_run };
+    let claims = Claims::new(job, rpc)?;
+    let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, is_dry_run: order.is_dry_run };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
     for file in files {

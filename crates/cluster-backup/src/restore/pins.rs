@@ -1,6 +1,7 @@
 //! Restores the requests for one CID: decides what the cluster lacks, and passes that to the adder, which stores and pins
 //! it as it does for an add.
 
+use super::claims::Claims;
 use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
@@ -20,6 +21,7 @@ pub(super) struct Restorer<'a> {
     pub(super) rpc: &'a Rpc,
     pub(super) adder: &'a dyn Adder,
     pub(super) catalog: &'a Catalog,
+    pub(super) claims: Claims,
     pub(super) is_dry_run: bool,
 }
 
@@ -149,16 +151,18 @@ impl Restorer<'_> {
         to_log: Vec<(Owner, Pin)>,
         existed: bool,
     ) -> Result<Outcome> {
+        let claim = self.claims.claim(self.catalog, pin).await?;
         let ingest = self.adder.ingest(preferring_former_holders(pin.clone()), holders).await;
         let mut ingest = ingest
             .map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))?;
-        let mut reader = Reader::new(self.job, self.catalog, pin);
+        let mut reader = Reader::new(self.job, self.catalog, pin).with_claim(&claim);
         if self.is_dry_run {
             reader.skip_all().await?;
             return Ok(reader.lack().map_or(Outcome::Restored, Outcome::Lacking));
         }
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
+        drop(claim);
         ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;

@@ -1,6 +1,7 @@
 //! Reads the blocks of a pin from the packs, and checks their hashes. Blocks that are next to each other in a pack are
 //! read with one request.
 
+use super::claims::Claim;
 use crate::catalog::{Catalog, Placed};
 use crate::error::Result;
 use crate::job::Job;
@@ -8,6 +9,7 @@ use crate::pack;
 use crate::walk::Walk;
 use cluster_types::{Block, Pin};
 use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::HashSet;
 use std::ops::Range;
 
 /// A window of blocks, which are read together, ends at this size or at this count.
@@ -23,6 +25,7 @@ pub(crate) struct Reader<'a> {
     job: &'a Job,
     catalog: &'a Catalog,
     walk: Walk<'a>,
+    claim: Option<&'a Claim<'a>>,
 }
 
 /// The blocks of one request.
@@ -34,7 +37,12 @@ struct Run {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(job: &'a Job, catalog: &'a Catalog, pin: &Pin) -> Self {
-        Self { job, catalog, walk: Walk::new(catalog, pin) }
+        Self { job, catalog, walk: Walk::new(catalog, pin), claim: None }
+    }
+
+    /// Reads the blocks that earlier pins have stored from the peers.
+    pub(super) fn with_claim(self, claim: &'a Claim<'a>) -> Self {
+        Self { claim: Some(claim), ..self }
     }
 
     /// The next good blocks: at least one, or `None` at the end.
@@ -54,7 +62,9 @@ impl<'a> Reader<'a> {
     /// Counts the blocks without reading them.
     pub(super) async fn skip_all(&mut self) -> Result<()> {
         while let Some(block) = self.walk.next_placed().await? {
-            self.job.count(|totals| totals.bytes += u64::from(block.entry.length));
+            if !self.claim.map_or(Ok(false), |claim| claim.is_shared(&block.entry.cid))? {
+                self.job.count(|totals| totals.bytes += u64::from(block.entry.length));
+            }
         }
         Ok(())
     }
@@ -77,10 +87,15 @@ impl<'a> Reader<'a> {
         Ok(window)
     }
 
-    async fn read(&mut self, window: Vec<Placed>) -> Result<Vec<Block>> {
+    async fn read(&mut self, mut window: Vec<Placed>) -> Result<Vec<Block>> {
         let job = self.job;
         let catalog = self.catalog;
-        let mut blocks = Vec::new();
+        let mut blocks = match self.claim {
+            Some(claim) => claim.stored(window.iter().map(|block| block.entry.cid)).await?,
+            None => Vec::new(),
+        };
+        let stored: HashSet<_> = blocks.iter().map(|block| block.cid).collect();
+        window.retain(|block| !stored.contains(&block.entry.cid));
         let request = async |run: Run| {
             let name = pack::path(&catalog.packs()[run.pack as usize].name);
             job.bucket.get_range(&name, run.range.clone()).await.map(|bytes| (run, name, bytes))

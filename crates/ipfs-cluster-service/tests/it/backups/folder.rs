@@ -159,3 +159,19 @@ fn proc_a_backup_of_version_1_is_restored() {
     }
     assert!(cluster.ctl(0, "--force-http --basic-auth ada:pw --owner ann pin ls").contains("| anns |"));
 }
+
+#[test]
+fn proc_a_restore_downloads_the_blocks_that_versions_have_in_common_once() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files: Files = (0..10).flat_map(|version| old.add(1, 600_000 + version, "--replication=1")).collect();
+    let uploaded = old.totals("create")["bytes"].clone();
+    assert!(uploaded.as_u64() < Some(2_000_000), "{uploaded}");
+    drop(old);
+    let new = Cluster::start("crdt", 2, &in_folder(folder.path()));
+
+    for command in ["restore --dry-run", "restore"] {
+        assert_eq!(new.totals(command)["bytes"], uploaded, "{command}");
+    }
+    new.compare(&files);
+}
