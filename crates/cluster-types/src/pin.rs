@@ -144,6 +144,12 @@ impl PinTypeFilter {
         self == Self::ALL
     }
 
+    /// The same filter, except that pins of this type do not pass.
+    #[must_use]
+    pub fn without(self, kind: PinType) -> Self {
+        Self(self.0 & !kind.bit())
+    }
+
     /// Whether pins of this type pass.
     #[must_use]
     pub fn matches(self, kind: PinType) -> bool {

@@ -49,30 +49,50 @@ pub(super) async fn list(rpc: &Rpc, caller: &Owner, pairs: &Pairs) -> Answer {
 
 async fn results(rpc: &Rpc, caller: &Owner, query: &Query) -> Result<PinResults, RpcError> {
     let mut page = Page::new(query);
-    if query.cids.is_empty() {
-        // The indexes do not have these requests.
-        pick(rpc, caller, &mut page, rpc.call::<Cluster::Overlaps>(Target::Local, caller.clone()).await?).await?;
-    }
     if !query.cids.is_empty() {
         pick(rpc, caller, &mut page, query.cids.iter().copied().collect()).await?;
-    } else if query.statuses.is_empty() {
+        return with_statuses(rpc, page).await;
+    }
+    // The indexes do not have these requests.
+    pick(rpc, caller, &mut page, rpc.call::<Cluster::Overlaps>(Target::Local, caller.clone()).await?).await?;
+    if query.statuses.is_empty() {
         newest(rpc, &mut page).await?;
     } else if rpc.call::<Cluster::Count>(Target::Local, query.search()).await? <= PICKED_MAX {
         let pins: Vec<Pin> = rpc.stream::<Cluster::Search>(Target::Local, query.search()).try_concat().await?;
         pick(rpc, caller, &mut page, pins.iter().map(|pin| pin.cid).collect()).await?;
+    } else if let Some(results) = by_unfinished(rpc, caller, page.clone()).await? {
+        return Ok(results);
     } else {
         scan(rpc, &mut page).await?;
     }
+    with_statuses(rpc, page).await
+}
+
+/// Asks only about the unfinished pins, and about those of the page. `None` if that is not enough.
+async fn by_unfinished(rpc: &Rpc, caller: &Owner, mut page: Page<'_>) -> Result<Option<PinResults>, RpcError> {
+    let Some(unfinished) = rpc.call::<Cluster::Unfinished>(Target::Local, ()).await? else { return Ok(None) };
+    pick(rpc, caller, &mut page, unfinished).await?;
+    if page.query.admits(Status::Pinned) {
+        newest(rpc, &mut page).await?;
+    }
+    // Clients take an empty page for the end.
+    Ok(Some(with_statuses(rpc, page).await?).filter(|found| found.count == 0 || !found.results.is_empty()))
+}
+
+/// Reads the statuses that are missing. A pin that was just made can have another one than was asked for.
+async fn with_statuses(rpc: &Rpc, page: Page<'_>) -> Result<PinResults, RpcError> {
+    let query = page.query;
     let count = page.count;
     let asked = futures::stream::iter(page.end()).map(|(pin, info)| async move {
         let info = match info {
             Some(info) => info,
             None => status(rpc, pin.cid).await?,
         };
-        Ok(PinStatus::new(&pin, Some(&info)))
+        Ok::<_, RpcError>(query.admits(Status::of(Some(&info))).then(|| PinStatus::new(&pin, Some(&info))))
     });
-    let results: Vec<Result<PinStatus, RpcError>> = asked.buffered(AT_ONCE).collect().await;
-    Ok(PinResults { count, results: results.into_iter().collect::<Result<_, _>>()? })
+    let results: Vec<Option<PinStatus>> = asked.buffered(AT_ONCE).try_collect().await?;
+    let others = results.iter().filter(|result| result.is_none()).count() as u64;
+    Ok(PinResults { count: count - others, results: results.into_iter().flatten().collect() })
 }
 
 /// Offers the pins of these CIDs. CIDs that are not pinned are left out.
@@ -170,6 +190,7 @@ impl States {
 }
 
 /// The newest pins that match the query, and the number of all pins that match it.
+#[derive(Clone)]
 struct Page<'a> {
     query: &'a Query,
     count: u64,
@@ -190,8 +211,7 @@ impl<'a> Page<'a> {
     /// Adds a pin if it matches the query. `info` is its status, if that was read already.
     fn offer(&mut self, pin: Pin, info: Option<GlobalPinInfo>) {
         let Some(created) = self.query.time_of(&pin).filter(|_| !self.picked.contains_key(&pin.cid)) else { return };
-        let statuses = &self.query.statuses;
-        if !statuses.is_empty() && !statuses.contains(&Status::of(info.as_ref())) {
+        if info.is_some() && !self.query.admits(Status::of(info.as_ref())) {
             return;
         }
         self.count += 1;

@@ -66,6 +66,10 @@ impl Query {
         search
     }
 
+    pub(super) fn admits(&self, status: Status) -> bool {
+        self.statuses.is_empty() || self.statuses.contains(&status)
+    }
+
     fn fits_name(&self, name: &str) -> bool {
         self.name.as_ref().is_none_or(|wanted| wanted.matches(name))
     }
@@ -105,7 +109,9 @@ fn statuses(text: &str) -> Result<BTreeSet<Status>, String> {
             Err(format!("error decoding 'status' query param: {other:?} is not one of queued, pinning, pinned, failed"))
         }
     };
-    text.split(',').map(word).collect()
+    let named: BTreeSet<Status> = text.split(',').map(word).collect::<Result<_, _>>()?;
+    let is_all = named == [Status::Queued, Status::Pinning, Status::Pinned, Status::Failed].into();
+    Ok(if is_all { BTreeSet::new() } else { named })
 }
 
 fn time(name: &str, text: &str) -> Result<Timestamp, String> {

@@ -16,7 +16,7 @@ use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::pin::PinTypeFilter;
 use cluster_types::search::{PinOrder, PinQuery};
-use cluster_types::{GlobalPinInfo, Pin, TrackerStatus};
+use cluster_types::{GlobalPinInfo, Pin, PinType, TrackerStatus};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::HeaderValue;
@@ -132,7 +132,32 @@ impl Search {
             return self.rpc.call::<Cluster::Count>(Target::Local, self.query).await;
         }
         (self.query.order, self.query.after, self.limit) = Default::default();
-        self.results().await?.try_fold(0, |count, _| ready(Ok(count + 1))).await
+        match self.count_pinned().await? {
+            Some(count) => Ok(count),
+            None => length(self.results().await?).await,
+        }
+    }
+
+    /// Counts by the indexes, less the unfinished pins that no peer has. `None` for other searches, or if these are not known.
+    async fn count_pinned(&self) -> Result<Option<u64>, RpcError> {
+        if self.status != TrackerStatus::PINNED
+            || self.is_local
+            || self.size_bytes.is_some()
+            || self.query.owner.is_some()
+        {
+            return Ok(None);
+        }
+        let Some(unfinished) = self.rpc.call::<Cluster::Unfinished>(Target::Local, ()).await? else { return Ok(None) };
+        let mut this = self.clone();
+        // No peer pins the root of sharded content.
+        this.query.types = this.query.types.without(PinType::Meta);
+        let all = self.rpc.call::<Cluster::Count>(Target::Local, this.query.clone()).await?;
+        let rpc = self.rpc.clone();
+        let infos =
+            stream::iter(unfinished).map(|cid| Ok(GlobalPinInfo { cid: Some(cid), ..GlobalPinInfo::default() }));
+        let found = self.with_status(infos.try_filter_map(move |info| with_pin(rpc.clone(), info)).boxed());
+        let lacking = found.try_filter(move |found| ready(this.query.matches(&found.pin) && !this.has_status(found)));
+        Ok(Some(all.saturating_sub(length(lacking.boxed()).await?)))
     }
 
     /// The results, and the cursor of the next page.
@@ -289,6 +314,10 @@ fn hold(memory: &mut Allowance, found: Found) -> Result<Found, RpcError> {
 
 fn each<T: Send + 'static>(pages: PageStream<T, RpcError>) -> BoxStream<'static, Result<T, RpcError>> {
     pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().boxed()
+}
+
+async fn length(results: Results) -> Result<u64, RpcError> {
+    results.try_fold(0, |count, _| ready(Ok(count + 1))).await
 }
 
 async fn with_pin(rpc: Rpc, info: GlobalPinInfo) -> Result<Option<Found>, RpcError> {

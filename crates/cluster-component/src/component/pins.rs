@@ -61,6 +61,12 @@ pub trait Pins: Send + Sync + 'static {
     /// only by their combined pin.
     async fn overlaps(self: Arc<Self>, user: Owner) -> Result<Vec<Cid>, ClusterError>;
 
+    /// The CIDs that a peer has not pinned as it should. `None`, the default, if they are many or not known for sure: the
+    /// caller must then read the status of each pin.
+    async fn unfinished(self: Arc<Self>) -> Result<Option<Vec<Cid>>, ClusterError> {
+        Ok(None)
+    }
+
     /// All pins in the listing order.
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError>;
 

@@ -297,6 +297,8 @@ rpc_table! {
         Closed unary Requests (CidOf) -> RequestsOf = for pins |_c, cid| pins.requests(cid);
         /// The CIDs that both this user and another owner have requested.
         Closed unary Overlaps (Owner) -> Vec<CidOf> = for pins |_c, user| pins.overlaps(user);
+        /// The CIDs that a peer has not pinned as it should, if all others are known to be pinned.
+        Closed unary Unfinished (()) -> Option<Vec<CidOf>> = for pins |_c, ()| pins.unfinished();
         /// All pins with their requests.
         Closed stream Export (()) -> StateEntry = for pins |_c, ()| pins.export();
         /// The pins that match a query.

@@ -100,6 +100,10 @@ impl Pins for MainCluster {
         self.find_overlaps(user).await
     }
 
+    async fn unfinished(self: Arc<Self>) -> Result<Option<Vec<Cid>>, ClusterError> {
+        self.unfinished_among(Arc::<Self>::clone(&self)).await
+    }
+
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
         Arc::clone(&self.state).list().map(|page| Ok(page?)).boxed()
     }

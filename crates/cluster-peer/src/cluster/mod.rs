@@ -41,6 +41,7 @@ mod source;
 mod status;
 mod successor;
 mod tenant;
+mod unfinished;
 mod upkeep;
 mod verify;
 

@@ -131,6 +131,10 @@ impl Pins for TenantView {
         Ok(Vec::new())
     }
 
+    async fn unfinished(self: Arc<Self>) -> Result<Option<Vec<Cid>>, ClusterError> {
+        self.cluster.unfinished_among(Arc::<Self>::clone(&self)).await
+    }
+
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
         self.search(PinQuery::default())
     }
