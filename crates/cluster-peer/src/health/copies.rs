@@ -2,10 +2,12 @@
 //! statuses at the other peers show the rest.
 
 use super::Health;
+use crate::census::Tally;
 use crate::usage::known;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
+use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, needed};
 use cluster_core::pinset::sharded::Whole;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
@@ -125,28 +127,42 @@ impl Health {
                 return Ok(true);
             }
             examined += page.len();
-            let mut incomplete = Vec::new();
-            for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
-                copies.count_statuses(cid, item);
-                if let Some(pin) = self.state.get(&cid)? {
-                    let age = now.saturating_since(self.wanted_since(&pin)?);
-                    incomplete.extend(Incomplete::of(pin, item, facts, age));
-                }
-            }
+            page.iter()
+                .filter_map(|item| Some((item.cid?, item)))
+                .for_each(|(cid, item)| copies.count_statuses(cid, item));
+            let incomplete = blocking(|| self.incomplete_among(&page, facts, now))?;
             // Former holders keep their copies until the new ones are complete, as during a drain.
             let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
             let survey = self.census.quick_survey(&mut answering, &cids).await;
-            for mut it in incomplete {
-                let surveyed = survey.of(&it.pin.cid);
-                it.is_new &= surveyed.iter().all(|copy| copy.state != CopyState::KeptDamaged);
-                if it.is_new && it.is_arriving {
-                    continue;
-                }
-                let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
-                let has_never_arrived = found == 0 && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;
-                copies.count_missing(&it, found, has_never_arrived);
+            blocking(|| incomplete.into_iter().try_for_each(|it| self.count_incomplete(copies, it, &survey)))?;
+        }
+    }
+
+    fn incomplete_among(
+        &self,
+        page: &[GlobalPinInfo],
+        facts: &Facts,
+        now: Timestamp,
+    ) -> Result<Vec<Incomplete>, ClusterError> {
+        let mut incomplete = Vec::new();
+        for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
+            if let Some(pin) = self.state.get(&cid)? {
+                let age = now.saturating_since(self.wanted_since(&pin)?);
+                incomplete.extend(Incomplete::of(pin, item, facts, age));
             }
         }
+        Ok(incomplete)
+    }
+
+    fn count_incomplete(&self, copies: &mut Copies, mut it: Incomplete, survey: &Tally) -> Result<(), ClusterError> {
+        let surveyed = survey.of(&it.pin.cid);
+        it.is_new &= surveyed.iter().all(|copy| copy.state != CopyState::KeptDamaged);
+        if !(it.is_new && it.is_arriving) {
+            let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
+            let has_never_arrived = found == 0 && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;
+            copies.count_missing(&it, found, has_never_arrived);
+        }
+        Ok(())
     }
 
     /// A part of sharded content that is pinned again is as old as its roots.
