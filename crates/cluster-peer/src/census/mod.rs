@@ -118,6 +118,11 @@ impl Tally {
         self.0.get(cid).map_or(&[], Vec::as_slice)
     }
 
+    /// The size that a peer with all of the content has reported.
+    pub(crate) fn size(&self, cid: &Cid) -> Option<u64> {
+        Some(copies::bytes(self.of(cid))).filter(|bytes| *bytes > 0)
+    }
+
     pub(crate) fn count(&self, cid: &Cid, counting: Counting) -> usize {
         copies::count(self.of(cid), counting)
     }

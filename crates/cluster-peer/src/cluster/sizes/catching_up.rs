@@ -48,7 +48,7 @@ impl CatchingUp {
         let mut measuring = Duration::ZERO;
         let mut pages = Arc::clone(&cluster.state).list();
         while let Some(mut pins) = pages.try_next().await? {
-            let recorders = cluster.recorders().await?;
+            let recorders = cluster.roster.quorum().await?.present;
             pins.retain(|pin| cluster.turn(pin, &recorders) <= self.passes);
             let unmeasured = self.ask_about(pins, since).await?;
             let begun = self.now();
@@ -75,7 +75,7 @@ impl CatchingUp {
         let (mut found, mut unmeasured) = (Vec::new(), Vec::new());
         for (pin, _) in lacking {
             let copies = tally.of(&pin.cid);
-            let bytes = Some(copies::bytes(copies)).filter(|bytes| *bytes > 0);
+            let bytes = tally.size(&pin.cid);
             let is_here = copies.iter().any(|copy| copy.peer == me && copy.state.counts(Counting::Staying));
             unmeasured.extend((bytes.is_none() && (is_here || pin.kind == PinType::Meta)).then_some(pin.cid));
             if copies::count(copies, Counting::Readable) > 0 || complete::is_assumed(&pin, Some(since)) {
@@ -122,48 +122,52 @@ impl CatchingUp {
             .try_fold(0_u64, |sum, shard| sum.checked_add(Some(shard.options.shard_size).filter(|it| *it > 0)?))
     }
 
-    /// A restore from the trash must not make lost content one that has never arrived.
-    fn is_left_over(&self, cid: &Cid) -> Result<bool, StateError> {
-        let cluster = &*self.cluster;
-        let has_trash = cluster.feed.is_open() && !cluster.config.trash_retention.get().is_zero();
-        Ok(!cluster.state.contains(cid)? && (!has_trash || trash::has_forgotten(&*cluster.parts.store, cid)?))
-    }
-
-    /// A record can arrive before its pin. So it goes only if most members have no such pin either.
     async fn remove_left_over(&self) -> Result<(), ClusterError> {
-        let cluster = &*self.cluster;
         let mut after = complete::PREFIX.to_owned();
         loop {
-            let page = blocking(|| cluster.state.records_after(&after, WRITTEN_AT_ONCE))?;
+            let page = blocking(|| self.cluster.state.records_after(&after, WRITTEN_AT_ONCE))?;
             let keys = Vec::from_iter(page.into_keys().take_while(|key| key.starts_with(complete::PREFIX)));
             let Some(last) = keys.last() else { return Ok(()) };
             after.clone_from(last);
-            let unpinned = |keys: Vec<String>| -> Result<Vec<(Cid, String)>, StateError> {
-                let mut unpinned = Vec::new();
-                for (cid, key) in keys.into_iter().filter_map(|key| Some((complete::cid_in(&key)?, key))) {
-                    unpinned.extend(self.is_left_over(&cid)?.then_some((cid, key)));
-                }
-                Ok(unpinned)
-            };
-            let mut left = blocking(|| unpinned(keys))?;
+            let left = self.left_over(keys.into_iter().filter_map(|key| Some((complete::cid_in(&key)?, key))))?;
             if !left.is_empty() {
+                // A record can arrive before its pin. So it goes only if most members have no such pin either.
                 let cids = Vec::from_iter(left.iter().map(|(cid, _)| *cid));
-                let Ok(confirmed) = cluster.planner.confirmed(&cids).await else { return Ok(()) };
-                left.retain(|(cid, _)| confirmed.contains(cid));
-                if cluster.feed.is_open() {
-                    cluster.feed.catch_up().await?;
-                }
-                left = blocking(|| unpinned(left.into_iter().map(|(_, key)| key).collect()))?;
-            }
-            if !left.is_empty() {
-                cluster
-                    .parts
-                    .consensus
-                    .log_edits(left.into_iter().map(|(_, key)| Edit::Record(key, None)).collect())
-                    .await?;
+                let Ok(confirmed) = self.cluster.planner.confirmed(&cids).await else { return Ok(()) };
+                self.remove(left.into_iter().filter(|(cid, _)| confirmed.contains(cid)).collect()).await?;
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Removes those of these records that are still left over once the trash has the latest removals.
+    async fn remove(&self, records: Vec<(Cid, String)>) -> Result<(), ClusterError> {
+        let cluster = &*self.cluster;
+        if cluster.feed.is_open() {
+            cluster.feed.catch_up().await?;
+        }
+        let edits = Vec::from_iter(self.left_over(records)?.into_iter().map(|(_, key)| Edit::Record(key, None)));
+        if !edits.is_empty() {
+            cluster.parts.consensus.log_edits(edits).await?;
+        }
+        Ok(())
+    }
+
+    /// The records whose CID is neither pinned nor in the trash. A restore from there must not make lost content one that
+    /// has never arrived.
+    fn left_over(&self, records: impl IntoIterator<Item = (Cid, String)>) -> Result<Vec<(Cid, String)>, StateError> {
+        let cluster = &*self.cluster;
+        let has_trash = cluster.feed.is_open() && !cluster.config.trash_retention.get().is_zero();
+        blocking(|| {
+            let mut left = Vec::new();
+            for (cid, key) in records {
+                if !cluster.state.contains(&cid)? && (!has_trash || trash::has_forgotten(&*cluster.parts.store, &cid)?)
+                {
+                    left.push((cid, key));
+                }
+            }
+            Ok(left)
+        })
     }
 }
 

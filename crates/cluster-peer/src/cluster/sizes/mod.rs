@@ -12,7 +12,6 @@ use cluster_component::component::Reports;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_core::pinset::complete::{self, Complete};
-use cluster_types::copies;
 use cluster_types::{Edit, PeerId, Pin};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,8 +36,7 @@ impl MainCluster {
         let sizes = Vec::from_iter(self.records_of(pins)?.into_iter().map(|record| record?.bytes));
         let unknown = pins.iter().zip(&sizes).filter(|(_, size)| asks && size.is_none());
         let tally = self.ask_holders(unknown.map(|(pin, _)| pin)).await?;
-        let reported = |pin: &Pin| Some(copies::bytes(tally.of(&pin.cid))).filter(|bytes| *bytes > 0);
-        Ok(pins.iter().zip(sizes).map(|(pin, size)| size.or_else(|| reported(pin))).collect())
+        Ok(pins.iter().zip(sizes).map(|(pin, size)| size.or_else(|| tally.size(&pin.cid))).collect())
     }
 
     /// Whether no peer has ever had the content of a pin. One that does not answer can have it as a part of another pin.
@@ -75,13 +73,6 @@ impl MainCluster {
     /// Whether this peer can change records, and knows those that exist.
     fn can_record(&self) -> bool {
         self.check_ready().is_ok() && self.pin_log.check_writable().is_ok()
-    }
-
-    /// The members that can write records now.
-    async fn recorders(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let mut present = self.roster.present().await?;
-        present.retain(|peer| self.roster.is_voter(peer));
-        Ok(present)
     }
 
     /// How many of these members write the record of a pin before this peer does. Holders come first.

@@ -91,7 +91,8 @@ impl Worker for Recording {
         if !self.has_begun {
             return Ok(Step::Skipped);
         }
-        let (cluster, recorders) = (&*self.cluster, self.cluster.recorders().await?);
+        let cluster = &*self.cluster;
+        let recorders = cluster.roster.quorum().await?.present;
         let now = cluster.parts.clock.now().mono;
         let (mut due, mut later) = (Vec::new(), Vec::new());
         blocking(|| {
