@@ -49,6 +49,8 @@ pub enum RefusalCause {
     Blocked,
     /// The daemon, or a proxy before it, does not allow this peer to make the request.
     Forbidden,
+    /// The daemon is no Kubo, and lacks this command.
+    NotImplemented,
     /// The request was interrupted. That says nothing about its subject.
     Transient,
     /// The daemon has tried, and failed for another reason, such as a file that it cannot read.
@@ -97,6 +99,7 @@ impl DaemonRefusal {
         let message = serde_json::from_slice::<Body>(body).ok().map(|body| body.message);
         let cause = match (status, &message) {
             (403, _) => RefusalCause::Forbidden,
+            (501, _) => RefusalCause::NotImplemented,
             (500, Some(message)) => RefusalCause::of_message(message),
             _ => RefusalCause::Other,
         };

@@ -475,7 +475,7 @@ async fn block_get(cid: &str, is_offline: bool, world: &Mutex<World>) -> Respons
         || [&world.recursive, &world.direct, &world.fetched, &world.reported].iter().any(|set| set.contains(cid));
     match world.blocks.get(cid) {
         Some(block) => plain(block.clone()),
-        None if is_offline && is_held => response(StatusCode::FORBIDDEN, "the bytes of the block are not known"),
+        None if is_offline && is_held => response(StatusCode::NOT_IMPLEMENTED, "the bytes of the block are not known"),
         None => error(NOT_FOUND),
     }
 }

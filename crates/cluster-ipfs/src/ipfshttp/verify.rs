@@ -22,6 +22,9 @@ const READS_AT_ONCE: usize = 8;
 /// Blocks of this size are hashed without holding up the other tasks of the thread.
 const LARGE_BYTES: usize = 512 << 10;
 
+const HIDDEN: &str =
+    "the IPFS daemon does not let this peer read blocks: allow /api/v0/block/get there, or at its proxy";
+
 /// What the daemon has of a block.
 #[derive(Debug)]
 pub(super) enum Stored {
@@ -37,6 +40,8 @@ pub(super) enum Stored {
     Unreadable(String),
     /// Not known: the daemon does not let this peer read blocks.
     Hidden,
+    /// Not known: the daemon has no command that reads blocks.
+    Unsupported,
 }
 
 impl Stored {
@@ -79,7 +84,14 @@ impl IpfsHttp {
         pace: Option<Pace>,
         checked: Option<Checked>,
     ) -> Result<Option<Verified>, ConnectorError> {
-        let mut verified = walk(pin, pace, checked, |cid| self.stored(cid)).await?;
+        // A refusal can be a passing one, so it must not let the copy count at its word.
+        let read = |cid| async move {
+            match self.stored(cid).await? {
+                Stored::Hidden => Err(ConnectorError::Forbidden(HIDDEN.into())),
+                stored => Ok(stored),
+            }
+        };
+        let mut verified = walk(pin, pace, checked, read).await?;
         if let Some(verified) = verified.as_mut().filter(|verified| verified.is_whole()) {
             verified.damaged = u64::from(self.cover_is_damaged(pin).await?);
         }
@@ -104,6 +116,7 @@ impl IpfsHttp {
             Err(error) => match error.refusal() {
                 Some(cause) if cause.is_absent() => Ok(Stored::Missing),
                 Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),
+                Some(RefusalCause::NotImplemented) => Ok(Stored::Unsupported),
                 Some(RefusalCause::WrongHash) => Ok(Stored::Corrupt),
                 Some(RefusalCause::Failed) => {
                     Ok(Stored::Unreadable(DaemonRefusal::message_in(&error.to_string()).into()))
@@ -162,7 +175,7 @@ pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
                 verified.damaged += 1;
                 continue;
             }
-            Stored::Hidden => {
+            Stored::Hidden | Stored::Unsupported => {
                 is_checked = false;
                 continue;
             }

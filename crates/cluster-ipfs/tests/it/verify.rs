@@ -209,6 +209,18 @@ async fn a_block_counts_as_absent_only_if_the_daemon_says_so() {
 }
 
 #[tokio::test]
+async fn a_copy_whose_blocks_the_daemon_refuses_is_neither_checked_nor_damaged() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, _) = pinned(&connector).await;
+    let call = format!("POST /api/v0/block/get?arg={}&offline=true", pin.cid);
+    kubo.world().scripted.insert(call, Scripted { status: 403, headers: Vec::new(), body: "Forbidden".into() });
+
+    assert!(matches!(connector.verify(&pin, None).await, Err(ConnectorError::Forbidden(_))));
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
+}
+
+#[tokio::test]
 async fn a_replaced_daemon_is_reported_as_damage() {
     let (kubo, clock) = (FakeKubo::start(), Arc::new(ManualClock::default()));
     let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use cluster_component::PAGE_MAX;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::Pace;
-use cluster_component::errors::{ClusterError, TrackerError};
+use cluster_component::errors::{ClusterError, ConnectorError, TrackerError};
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
@@ -218,6 +218,8 @@ impl Integrity {
                 Ok(verified) => return Ok(verified.map(|verified| verified.bytes)),
                 // Its bytes can be good, and no repair would change the answer.
                 Err(error) if error.is_blocked() => break,
+                // That is no damage either. The pass continues here when the daemon allows it.
+                Err(error @ ConnectorError::Forbidden(_)) => return Err(TrackerError::Daemon(error)),
                 Err(error) => error,
             };
             attempts += u32::from(self.connector.id().await.is_ok());

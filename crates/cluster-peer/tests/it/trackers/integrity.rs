@@ -272,6 +272,24 @@ async fn the_scrub_reports_a_copy_that_cannot_be_read_but_not_one_that_is_denied
 }
 
 #[tokio::test]
+async fn the_scrub_waits_while_the_daemon_refuses_reads_and_calls_no_copy_damaged() {
+    let (world, _) = holding(1).await;
+    let refusal = cluster_component::errors::ConnectorError::Forbidden("403".into());
+    world.daemon.world().uncheckable.insert(cid(0), refusal);
+    let (tracker, _tasks) = world.start(SCRUBBING[0]).await;
+
+    pass(&world, 90).await;
+    assert_eq!(
+        (tracker.scrub().last_pass_at, tracker.status(&cid(0)).await.status.status),
+        (None, TrackerStatus::PINNED)
+    );
+
+    world.daemon.world().uncheckable.clear();
+    pass(&world, 90).await;
+    assert!(tracker.scrub().last_pass_at.is_some());
+}
+
+#[tokio::test]
 async fn verify_reports_each_copy_and_the_end_of_its_repair() {
     for (is_repairable, end) in [(true, CheckResult::Repaired), (false, CheckResult::Damaged)] {
         let (world, is_elsewhere) = holding(2).await;
