@@ -34,7 +34,7 @@ export function filters(query, on) {
     input("Expires from", "expires-after", "date"), input("Expires before", "expires-before", "date"));
   return h("form.card", { role: "search" },
     h("div.row.pair", input("Name or CID", "name", "search"), field("Match", match), field("Status", choice("status", STATUSES)),
-      field("Sort by", choice("sort", { newest: "newest", name: "name" }))),
+      field("Sort by", choice("sort", { newest: "newest", name: "name", size: "size" }))),
     h("details", { open: [peer, ...more.querySelectorAll("input")].some(({ value }) => value) }, h("summary", "More filters"), more));
 }
 

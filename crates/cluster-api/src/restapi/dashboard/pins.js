@@ -51,7 +51,7 @@ function results(query, signal) {
     return [
       h("div.check", can("pin") && selected.box(`Select ${pinName(pin)}`, [pin]), h("div", pinButton(pin, owner), h("small", h("code", pin.cid)))),
       [statuses(status), status === pin && h("span.muted", "…")],
-      bytes(((owner || cluster.session.tenant) && pin.shard_size) || sizeOf(status)),
+      bytes(pin.size_bytes || ((owner || cluster.session.tenant) && pin.shard_size) || sizeOf(status)),
       [time(pin.timestamp), expiry && h("small", `expires ${expiry}`)],
     ];
   }
@@ -85,7 +85,7 @@ function results(query, signal) {
     clearTimeout(timer);
     if (found.some(isInProgress) && !document.hidden) timer = setTimeout(loadStatuses, PROGRESS_INTERVAL);
   });
-  const loadPins = throttled(() => find({ ...query, limit: PAGE_SIZE, cursor: cursors.at(-1) }, signal).then((page) => {
+  const loadPins = throttled(() => find({ ...query, sizes: true, limit: PAGE_SIZE, cursor: cursors.at(-1) }, signal).then((page) => {
     ({ rows, next } = page);
     if (rows.length === 0 && cursors.length > 0) return turn(cursors.slice(0, -1));
     render();

@@ -37,6 +37,7 @@ type Pin = Named & {
   replication_factor_min: number;
   replication_factor_max: number;
   shard_size: number;
+  size_bytes?: number | null;
   timestamp: string;
   expire_at: string;
   metadata: Record<string, string> | null;
