@@ -6,6 +6,7 @@
 use crate::config::EmbeddedConfig;
 use crate::disks::{Accept, open_blocks};
 use crate::fetch::unwalkable;
+use crate::listing::each_pin;
 use crate::marker;
 use crate::pins::{Held, Pins};
 use crate::store::{BlockError, Blockstore};
@@ -15,6 +16,7 @@ use cluster_types::store::Datastore;
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus};
 use dag::car::read::{CarError, Item, Reader};
 use dag::links::Walk;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -137,6 +139,27 @@ impl Repository {
         self.store.sync()?;
         let rows: Vec<(Cid, i32)> = pins.iter().map(|pin| (pin.cid, depth_of(pin))).collect();
         Ok(self.pins.set_all(&rows).map_err(BlockError::from)?)
+    }
+
+    /// The roots of all pins.
+    ///
+    /// # Errors
+    /// When the pins cannot be read.
+    pub fn roots(&self) -> Result<BTreeSet<Cid>, ConnectorError> {
+        let mut roots = BTreeSet::new();
+        each_pin(&self.pins, &mut |held| {
+            roots.insert(held.cid);
+            Ok(())
+        })?;
+        Ok(roots)
+    }
+
+    /// Removes a pin durably. Its blocks stay until a garbage collection.
+    ///
+    /// # Errors
+    /// When the disk reports an error.
+    pub fn unpin(&self, root: &Cid) -> Result<(), ConnectorError> {
+        Ok(self.pins.clone().announced().remove(root).map(drop).map_err(BlockError::from)?)
     }
 
     /// Closes it properly, so that the next start need not check the last segments.

@@ -6,6 +6,7 @@ use crate::config::Configuration;
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
 use crate::ports::SystemClock;
+use crate::state::{Offline, OfflineError};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_embedded::EmbeddedConfig;
 use cluster_ipfs::Source;
@@ -36,7 +37,7 @@ const BYTES_AT_ONCE: u64 = 256 << 20;
 /// The longest line in the temporary list of pins, in bytes. It contains a CID and the kind of the pin.
 const LINE_MAX: u64 = 1 << 10;
 
-/// Why an import failed. What was pinned before stays pinned.
+/// Why work on the repository failed. What was pinned before stays pinned.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepositoryError {
@@ -61,6 +62,17 @@ pub enum RepositoryError {
     /// The file has no roots, so there is nothing to pin.
     #[error("the file has no roots to pin: create a CAR file with roots (`ipfs dag export CID`)")]
     NoRoots,
+    /// The pinset could not be read.
+    #[error(transparent)]
+    Pinset(#[from] OfflineError),
+    /// Any root can belong to a pin that the peer does not know.
+    #[error("the peer may lack its pinset: start it, run `ipfs-cluster-ctl ipfs gc` when it has the pinset, and retry")]
+    LacksPinset,
+    /// The CID is in the pinset, or the node has not pinned it.
+    #[error(
+        "nothing was changed, because `embedded ls` does not list {0} (for the pinset, use `ipfs-cluster-ctl pin rm`)"
+    )]
+    NotLocal(Cid),
 }
 
 /// Gets the progress of an import.
@@ -103,6 +115,38 @@ impl Repository {
         let repository = Self::open_by(cluster_embedded::Repository::rebuild, configuration, folder)?;
         let bytes = repository.node.bytes();
         repository.close().map(|()| bytes)
+    }
+
+    /// The roots that the node has pinned, and that the pinset lacks. This takes about 200 bytes of memory for each pin.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), and when the peer can lack its pinset.
+    pub fn local_roots(configuration: &Configuration, folder: &Folder) -> Result<BTreeSet<Cid>, RepositoryError> {
+        let repository = Self::open(configuration, folder)?;
+        let mut roots = repository.node.roots()?;
+        repository.close()?;
+        let state = Offline::open(configuration, folder)?;
+        if state.awaits_pinset()? || state.was_cleaned()? {
+            return Err(RepositoryError::LacksPinset);
+        }
+        state.each(&mut |pin| {
+            roots.remove(&pin.cid);
+        })?;
+        Ok(roots)
+    }
+
+    /// Unpins some of the [local roots](Self::local_roots).
+    ///
+    /// # Errors
+    /// As for those, and when a CID is not among them. Nothing is unpinned then.
+    pub fn unpin_local(configuration: &Configuration, folder: &Folder, cids: &[Cid]) -> Result<(), RepositoryError> {
+        let local = Self::local_roots(configuration, folder)?;
+        if let Some(other) = cids.iter().find(|cid| !local.contains(cid)) {
+            return Err(RepositoryError::NotLocal(*other));
+        }
+        let repository = Self::open(configuration, folder)?;
+        cids.iter().try_for_each(|cid| repository.node.unpin(cid))?;
+        repository.close()
     }
 
     fn open_by(

@@ -267,6 +267,18 @@ pub(crate) enum Embedded {
     /// twice. The cluster's pinset is not changed: run `ipfs-cluster-ctl pin add ROOT` for that, which uses the
     /// imported blocks.
     Import(EmbeddedImport),
+    /// List the roots that are pinned in this peer's embedded node, but not in the pinset
+    ///
+    /// An import leaves them. They have no other copies, and are in no backup. The peer must be stopped.
+    Ls,
+    /// Unpin roots that `embedded ls` lists
+    ///
+    /// The next garbage collection removes their blocks. The peer must be stopped.
+    Rm {
+        /// The roots
+        #[arg(required = true, value_name = "CID")]
+        cids: Vec<cluster_types::Cid>,
+    },
     /// Accept the folder `embedded` as it is, after its disk was lost or replaced
     ///
     /// Builds the index of the blocks from the files that are there, and removes no block. After the next start, the

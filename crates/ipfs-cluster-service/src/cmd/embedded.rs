@@ -7,9 +7,9 @@ use cluster_cli::progress::Progress;
 use cluster_component::errors::{ConnectorError, io_text};
 use cluster_node::folder::Folder;
 use cluster_node::repository::{Repository, Watcher};
-use cluster_types::IpfsPin;
+use cluster_types::{Cid, IpfsPin};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 /// Imports CAR files, or the pins of a Kubo.
@@ -36,6 +36,20 @@ pub(crate) fn import(folder: &Folder, args: &EmbeddedImport) -> Result<(), Failu
             Err(Failure::new("importing", text))
         }
     }
+}
+
+/// Prints the roots that are not in the pinset.
+pub(crate) fn list(folder: &Folder) -> Result<(), Failure> {
+    let _lock = folder.lock().doing("obtaining execution lock")?;
+    let roots = Repository::local_roots(&load(folder)?, folder).doing("listing the roots")?;
+    let mut out = io::stdout().lock();
+    roots.iter().try_for_each(|root| writeln!(out, "{root}")).doing("printing the roots")
+}
+
+/// Unpins roots that are not in the pinset.
+pub(crate) fn unpin(folder: &Folder, cids: &[Cid]) -> Result<(), Failure> {
+    let _lock = folder.lock().doing("obtaining execution lock")?;
+    Repository::unpin_local(&load(folder)?, folder, cids).doing("unpinning")
 }
 
 /// Builds the index of the blocks from the folder as it is.

@@ -45,6 +45,8 @@ pub(crate) fn run(cli: Cli, command: Command) -> Result<(), Failure> {
         Command::Find(args) => find::run(&folder, &args),
         Command::State(command) => state::run(&folder, command, cli.force),
         Command::Embedded(Embedded::Import(args)) => embedded::import(&folder, &args),
+        Command::Embedded(Embedded::Ls) => embedded::list(&folder),
+        Command::Embedded(Embedded::Rm { cids }) => embedded::unpin(&folder, &cids),
         Command::Embedded(Embedded::Rebuild) => embedded::rebuild(&folder),
         Command::Config(command) => config::run(&folder, &command),
         Command::Version => {

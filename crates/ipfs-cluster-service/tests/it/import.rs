@@ -1,7 +1,7 @@
 //! `embedded import`: imports CAR files, or the pins of a Kubo, into the repository of a peer that is not running.
 
 use crate::embedded::{disk_bytes, get, init, until};
-use crate::peer::{Peer, memory_peak, service};
+use crate::peer::{CtlRun, Peer, memory_peak, service};
 use crate::tree;
 use bytes::Bytes;
 use cluster_testkit::kubo::{FakeKubo, Scripted};
@@ -102,6 +102,29 @@ fn proc_roots_of_car_files_are_pinned_kept_and_available_to_the_cluster() {
     }
     roots.iter().for_each(|root| until(&peer, root, "PINNED"));
     assert!(get(&peer, &format!("/ipfs/{root}")) == content, "the content differs");
+}
+
+#[test]
+fn proc_only_imported_roots_that_the_pinset_lacks_are_listed_and_can_be_unpinned() {
+    let home = tempfile::tempdir().expect("home");
+    init(home.path());
+    let [shared, local] = [1, 2].map(|seed| {
+        let file = written(home.path(), "made.car", &car_of(&tree::bytes(seed, 1_000)).1);
+        imported(home.path(), &["--car", &file]).remove(0)
+    });
+    let run = |args: &[&str]| CtlRun::of(service().arg("--config").arg(home.path()).args(args));
+    let peer = Peer::start(home.path());
+    assert_eq!(peer.ctl(&["pin", "add", "--wait", &shared]).code, 0);
+    drop(peer);
+
+    assert_eq!(run(&["embedded", "rm", &local, &shared]).code, 1);
+    assert_eq!(run(&["embedded", "ls"]).stdout.trim(), local);
+    assert_eq!(run(&["embedded", "rm", &local]).code, 0);
+
+    let removed = Peer::start(home.path()).ctl(&["ipfs", "gc"]).stdout;
+    assert!(removed.contains(&local) && !removed.contains(&shared), "{removed}");
+    assert_eq!(run(&["state", "cleanup", "--force"]).code, 0);
+    assert_eq!(run(&["embedded", "rm", &shared]).code, 1);
 }
 
 #[test]
