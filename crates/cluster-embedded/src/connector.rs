@@ -198,6 +198,14 @@ impl Embedded {
 }
 
 impl Embedded {
+    /// Makes the further disks miss their deadline until the result is dropped. A simulation cannot wait for that, because
+    /// the deadline is in real time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hang_disks(&self) -> Box<dyn Send> {
+        Box::new(self.node.store.hang_disks())
+    }
+
     /// Collects garbage, except for what is in its grace. It waits for a collection that is running, which keeps what
     /// became garbage after it began.
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {

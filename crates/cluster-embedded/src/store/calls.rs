@@ -91,6 +91,14 @@ impl Calls {
         self.slow(move || std::fs::rename(from, to))
     }
 
+    /// Acts as after a call that has missed its deadline, and that returns when the result is dropped.
+    pub(super) fn hang(&self) -> Option<Arc<()>> {
+        let threads = self.0.as_ref()?;
+        // Without a receiver, files are closed in place.
+        *threads.hung.lock() = Some(mpsc::channel().0);
+        Some(Arc::clone(&threads.late))
+    }
+
     /// Allows calls again, unless one still hangs. Returns whether they are allowed.
     pub(super) fn resume(&self) -> bool {
         self.0.as_ref().is_none_or(|threads| {

@@ -19,6 +19,11 @@ impl Blockstore {
         lost.map(|(at, disk)| (at, disk.calls.clone())).collect()
     }
 
+    /// See [`Embedded::hang_disks`](crate::Embedded::hang_disks).
+    pub(crate) fn hang_disks(&self) -> impl Send + use<> {
+        Vec::from_iter(self.disks.all.iter().filter_map(|disk| disk.calls.hang()))
+    }
+
     /// Uses a lost disk again if it has its marker, and is not in an older state. Returns whether it does.
     pub(crate) fn take_back(&self, at: usize, marker: Result<Marker, Unusable>) -> Result<bool, BlockError> {
         let disk = &self.disks.all[at];

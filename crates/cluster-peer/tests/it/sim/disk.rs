@@ -1,5 +1,6 @@
-//! A further disk of an embedded node. It is a real folder, which is moved away from its mount point and back.
+//! A further disk of an embedded node. It is a real folder, which is moved away from its mount point and back, or hangs.
 
+use cluster_embedded::Embedded;
 use cluster_testkit::Chance;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,11 +10,13 @@ pub(super) struct SimDisk {
     parent: PathBuf,
     /// Since when the mount point is empty, or has an older state of the disk.
     pub(super) away_since: Option<Duration>,
+    /// Since when a call of the running node hangs, and that call.
+    pub(super) hang: Option<(Duration, Box<dyn Send>)>,
 }
 
 impl SimDisk {
     pub(super) fn new(parent: &Path) -> Self {
-        let disk = Self { parent: parent.into(), away_since: None };
+        let disk = Self { parent: parent.into(), away_since: None, hang: None };
         fs::create_dir(disk.mount_point()).expect("made");
         disk
     }
@@ -27,12 +30,20 @@ impl SimDisk {
         if self.away_since.is_some() { self.parent.join("away") } else { self.mount_point() }
     }
 
+    pub(super) fn unusable_since(&self) -> Option<Duration> {
+        self.away_since.or(self.hang.as_ref().map(|(since, _)| *since))
+    }
+
     /// One random thing happens to it. Returns what that is.
-    pub(super) fn befall(&mut self, chance: &Chance, now: Duration) -> &'static str {
+    pub(super) fn befall(&mut self, node: Option<&Embedded>, chance: &Chance, now: Duration) -> &'static str {
         let snapshot = self.parent.join("snapshot");
-        if self.away_since.is_some() {
+        if self.unusable_since().is_some() {
             self.mount();
             return "its disk returns";
+        }
+        if let Some(node) = node.filter(|_| chance.one_in(4)) {
+            self.hang = Some((now, node.hang_disks()));
+            return "its disk hangs";
         }
         if !snapshot.exists() && chance.one_in(2) {
             copy(&self.mount_point(), &snapshot);
@@ -52,6 +63,7 @@ impl SimDisk {
 
     /// What was written to the mount point meanwhile is hidden.
     pub(super) fn mount(&mut self) {
+        self.hang = None;
         if self.away_since.is_some() {
             fs::remove_dir_all(self.mount_point()).expect("removed");
             fs::rename(self.place(), self.mount_point()).expect("moved");

@@ -53,6 +53,7 @@ impl SimNode {
     }
 
     pub(super) fn open(&mut self, parts: Parts) -> Arc<Embedded> {
+        self.disk.iter_mut().for_each(|disk| disk.hang = None);
         // The free space must not depend on the real disk.
         let listed =
             |disk: &SimDisk| DiskConfig { path: disk.mount_point().display().to_string(), capacity: "2MB".into() };

@@ -1,4 +1,4 @@
-//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, disks vanish and return, also in
+//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, disks hang or vanish and return, also in
 //! an older state, and daemons are wiped, full or refuse. The oracle reads the stored bytes, not the books of the peers. The
 //! cluster must never destroy the last good copy of a block, and a peer whose disk is away must not say `ok`. After a scrub,
 //! `ok` must mean that all content is readable at its minimum of copies, and that state must be reached.
@@ -121,8 +121,8 @@ impl World {
     fn withhold(&mut self) {
         let number = self.chance.place(self.cluster.peers.len());
         let peer = &mut self.cluster.peers[number];
-        let what = match peer.node.as_mut().map(|node| node.disk.as_mut()) {
-            Some(Some(disk)) => disk.befall(&self.chance, self.cluster.scheduler.now()),
+        let what = match peer.node.as_mut().map(|node| (node.disk.as_mut(), node.running.as_deref())) {
+            Some((Some(disk), node)) => disk.befall(node, &self.chance, self.cluster.scheduler.now()),
             None if self.chance.one_in(3) => {
                 let refusal = |item: &Item| (item.cid, ConnectorError::Forbidden("403".into()));
                 peer.daemon.world().uncheckable = self.items.iter().map(refusal).collect();
@@ -132,7 +132,7 @@ impl World {
                 peer.daemon.world().uncheckable.clear();
                 "its daemon answers"
             }
-            Some(None) => return,
+            Some((None, _)) => return,
         };
         self.note(format!("at {number}, {what}"));
     }
@@ -144,7 +144,7 @@ impl World {
     fn check_absent_disks(&self) -> Result<(), String> {
         let is_away = |number: &usize| {
             let disk = self.cluster.peers[*number].node.as_ref().and_then(|node| node.disk.as_ref());
-            disk.and_then(|disk| disk.away_since)
+            disk.and_then(SimDisk::unusable_since)
                 .is_some_and(|since| since + NOTICED_WITHIN < self.cluster.scheduler.now())
         };
         // A peer that has left runs a moment longer. Its disk is none of the cluster's.
@@ -199,6 +199,10 @@ impl World {
 
     fn live_with_damage(&mut self) -> Result<(), String> {
         (0..4).for_each(|_| self.add());
+        // A mistyped CID must not make the cluster critical. Such a world is never ok, so only some have one.
+        if self.seed % 5 == 4 {
+            self.cluster.pin(0, u8::MAX);
+        }
         let pause_max_ms = [2_000, 6_000, 12_000, 25_000][self.chance.place(4)];
         for _ in 0..12 + self.chance.below(12) {
             self.run_watched(Duration::from_millis(500 + self.chance.below(pause_max_ms)))?;
