@@ -26,7 +26,7 @@ pub(super) struct Root {
     pub(super) pin: Pin,
     whole: Whole,
     shards: Vec<Cid>,
-    /// How it was cut before, if that differs.
+    /// How it was cut before, if that differs. The sweep releases those shards when the new ones have their copies.
     earlier: Option<Whole>,
 }
 
@@ -137,8 +137,10 @@ impl MainCluster {
         let pins = self.request_parts(root.whole, parts, hold).await?;
         self.parts.sizes.note_complete(&root.pin, 0);
         self.release_shared(pins.iter().map(|pin| pin.cid).collect()).await;
-        if let Some(earlier) = root.earlier {
-            self.finish_unpinned(earlier).await;
+        if let Some(earlier) = root.earlier
+            && let Err(error) = self.adopt_shared(earlier).await
+        {
+            tracing::warn!(root = %earlier.root, %error, "the shards of an earlier cut can stay as leftovers");
         }
         self.parts.consensus.wait_for_sync().await?;
         Ok(pins)

@@ -57,6 +57,20 @@ impl MainCluster {
         each(parts.to_vec(), |part| self.pin_log.change(part, decide)).await.map(drop)
     }
 
+    /// Gives the parts of a cut its own requests in place of their shared ones, so that they end with it.
+    pub(super) async fn adopt_shared(&self, whole: Whole) -> Result<(), ClusterError> {
+        if self.stored_requests(whole.list).await?.by_owner.contains_key(&whole.owner()) {
+            return Ok(());
+        }
+        let mut parts = Vec::new();
+        for cid in self.sharding.shards_in(&whole.list).await?.into_iter().chain([whole.list]) {
+            parts.extend(self.stored_requests(cid).await?.of(&Owner::SHARED).filter(|pin| pin.kind.is_part()));
+        }
+        let adopted = self.request_parts(whole, parts, None).await?;
+        self.release_shared(adopted.iter().map(|pin| pin.cid).collect()).await;
+        Ok(())
+    }
+
     /// Removes the shared requests of these parts, unless a root relies on them. Only parts that the reference or an
     /// earlier version has pinned have one. If this fails, they are reported as leftovers.
     pub(super) async fn release_shared(&self, mut parts: Vec<Cid>) {

@@ -1,5 +1,5 @@
-//! The worker that makes the parts of sharded content follow their roots after an interruption, a conflict, or a change
-//! by the reference.
+//! The worker that makes the parts of sharded content follow their roots after an interruption, a conflict, a new cut,
+//! or a change by the reference.
 
 use super::parts::each;
 use crate::cluster::MainCluster;

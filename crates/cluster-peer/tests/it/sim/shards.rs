@@ -4,6 +4,7 @@ use super::cluster::Cluster;
 use super::peer::{Peer, setup};
 use super::uploads::{SHARD_SIZES, Uploads, root};
 use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _, ShardedOrder};
+use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock as _;
 use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::integrity::CheckResult;
@@ -363,6 +364,28 @@ fn shards_stay_until_the_pin_that_has_replaced_their_root_has_its_copies() {
     world.cluster.run(1_200);
 
     assert_eq!(world.pins().len(), 1);
+}
+
+#[test]
+fn content_that_is_cut_again_keeps_its_shards_until_the_new_ones_are_confirmed() {
+    for world in [Sharded::with(&[1]), Sharded::with(&[1]).written_by_earlier_version()] {
+        let earlier = world.parts(1);
+        let daemons = || world.cluster.peers.iter().map(|peer| peer.daemon.world());
+        let adder = world.cluster.peers[0].adder();
+        let uploads = world.uploads.clone();
+        let options = PinOptions { shard_size: SHARD_SIZES[1], ..options() };
+        world.cluster.ask(0, |_| async move { uploads.add(adder, 1, options, true).await }).expect("added");
+        world.cluster.run(2);
+        let unchecked = world.parts(1)[0];
+        daemons().for_each(|mut it| drop(it.uncheckable.insert(unchecked, ConnectorError::Forbidden("403".into()))));
+
+        world.cluster.run(200);
+        assert!(earlier.iter().all(|part| world.pins().contains_key(part)));
+
+        daemons().for_each(|mut daemon| daemon.uncheckable.clear());
+        world.cluster.run(100);
+        assert_eq!((world.pins().len(), world.health()), (1 + world.parts(1).len(), Condition::Ok));
+    }
 }
 
 #[test]
