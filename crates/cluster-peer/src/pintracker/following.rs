@@ -83,6 +83,7 @@ impl TrackerShell {
                 PinsetChange::Pinned(pin) => {
                     self.share.iter().for_each(|share| share.count(&pin));
                     self.integrity.checks.forget(&pin.cid);
+                    self.confirmations.forget(&pin.cid);
                     let (cid, aim) = (pin.cid, self.aim(&pin));
                     match aim {
                         Aim::Pinned(_) => self.pin_cache.note(pin),
@@ -93,11 +94,13 @@ impl TrackerShell {
                 PinsetChange::Unpinned(cid) => {
                     self.pin_cache.forget(&cid);
                     self.integrity.checks.forget(&cid);
+                    self.confirmations.forget(&cid);
                     Some(Event::Track(cid, Aim::Gone))
                 }
                 PinsetChange::Resync => {
                     self.pin_cache.forget_all();
                     self.integrity.checks.forget_all();
+                    self.confirmations.forget_all();
                     self.note_missed_changes();
                     missed.get_or_insert_with(now);
                     None

@@ -22,17 +22,11 @@ use cluster_types::copies::{CopyState, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::integrity::{KEPT, KEPT_DAMAGED};
 use cluster_types::store::{DatastoreReadExt, Table};
-use cluster_types::{Cid, PeerId, Pin, Surplus, Timestamp, TrackerStatus};
-use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use cluster_types::{Cid, PeerId, Pin, Surplus, TrackerStatus};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::Notify;
-
-/// A peer that did not answer is not asked again for this time, because many pins may wait for its answer.
-const SILENCE: Duration = Duration::from_secs(30);
 
 /// How many CIDs are asked about at a time.
 const ITEMS_AT_ONCE: usize = 1_000;
@@ -43,12 +37,6 @@ const CONFIRMED_MAX: usize = 10_000;
 
 /// How often it is checked whether there are fewer.
 const UNPINNED_CHECK: Duration = Duration::from_millis(100);
-
-/// The maximum number of pins whose progress at other peers is remembered.
-const FETCHED_MAX: usize = 10_000;
-
-/// How long a confirmation is valid. After that, the other peer may have dropped its copy, too.
-const CONFIRMED_FOR: Duration = Duration::from_secs(60);
 
 /// The wait between two rounds of requests. It grows by a quarter while no pin is confirmed, so that a copy is noticed
 /// soon after it is complete, in comparison with the time that it took. It is never shorter than a few times the length
@@ -61,62 +49,6 @@ const ROUND_MAX: Duration = Duration::from_secs(30);
 /// The rest after a round, as a multiple of the time that it spent on pins that are not confirmed yet.
 const REST: u32 = 4;
 
-/// What the other peers have said about pins that belong to them.
-#[derive(Debug, Default)]
-pub(super) struct Confirmations {
-    /// CIDs that can be given up.
-    confirmed: Mutex<BTreeMap<Cid, Confirmed>>,
-    /// The peers that did not answer, and when.
-    silent: Mutex<BTreeMap<PeerId, Timestamp>>,
-    /// How many bytes of the pins that stay here others have fetched.
-    fetched: Mutex<BTreeMap<Cid, u64>>,
-    /// Whether a CID that was to be unpinned needs a confirmation.
-    is_needed: AtomicBool,
-    /// Notified once that attempt has ended, so that the pin can be retried.
-    needed: Notify,
-}
-
-#[derive(Debug)]
-struct Confirmed {
-    /// The peers that were asked, for which depth, and when.
-    peers: Vec<PeerId>,
-    max_depth: i32,
-    at: Timestamp,
-    release: Release,
-}
-
-impl Confirmations {
-    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<Cid, Confirmed>> {
-        self.confirmed.lock()
-    }
-
-    /// Call this after the results of attempts were recorded.
-    pub(super) fn ask_if_needed(&self) {
-        if self.is_needed.swap(false, Ordering::Relaxed) {
-            self.needed.notify_one();
-        }
-    }
-
-    fn fetched(&self) -> MutexGuard<'_, BTreeMap<Cid, u64>> {
-        self.fetched.lock()
-    }
-
-    fn is_silent(&self, peer: &PeerId, now: Timestamp) -> bool {
-        let silent = self.silent.lock();
-        // After the clock was set back, a peer must not count as silent forever.
-        silent.get(peer).is_some_and(|since| *since <= now && now < since.saturating_add(SILENCE))
-    }
-
-    /// Remembers a peer that did not answer, and forgets those that can be asked again.
-    fn note(&self, peer: PeerId, is_silent: bool, now: Timestamp) {
-        let mut silent = self.silent.lock();
-        silent.retain(|_, since| now < since.saturating_add(SILENCE));
-        if is_silent {
-            silent.insert(peer, now);
-        }
-    }
-}
-
 /// The result of one round of requests.
 #[derive(Debug, Default)]
 struct Round {
@@ -128,14 +60,7 @@ impl TrackerShell {
     /// How a pin can be given up, if the peers to which it is allocated have confirmed their copies. If they have not
     /// been asked, they will be soon, and the CID is retried after that.
     pub(super) fn may_let_go(&self, pin: &Pin) -> Option<Release> {
-        let (now, confirmed) = (self.now(), self.confirmations.confirmed().remove(&pin.cid));
-        let is_valid = |at: Timestamp| at <= now && now < at.saturating_add(CONFIRMED_FOR);
-        let is_of_pin = |it: &Confirmed| it.peers == pin.allocations && it.max_depth == pin.max_depth;
-        let confirmed = confirmed.filter(|confirmed| is_of_pin(confirmed) && is_valid(confirmed.at));
-        if confirmed.is_none() {
-            self.confirmations.is_needed.store(true, Ordering::Relaxed);
-        }
-        confirmed.map(|confirmed| confirmed.release)
+        self.confirmations.take(pin, self.now())
     }
 
     /// Asks at once whether enough other peers hold a pin that belongs to them.
@@ -178,6 +103,7 @@ impl TrackerShell {
             if rows.is_empty() {
                 return Ok(round);
             }
+            self.confirmations.begin(rows.iter().map(|(cid, _)| *cid).collect());
             // A CID whose unpin fails is queued again. If this round asked about it again, it would never end.
             let rows = rows.into_iter().filter(|(_, row)| row.since <= begun || row.since > self.now());
             let mut pins: Vec<Pin> =
@@ -190,37 +116,21 @@ impl TrackerShell {
                 match release(&pin, tally.of(&pin.cid)) {
                     Ok(release) => {
                         round.confirmed += 1;
-                        self.confirmations.fetched().remove(&pin.cid);
-                        let confirmed =
-                            Confirmed { peers: pin.allocations, max_depth: pin.max_depth, at: now, release };
-                        self.confirmations.confirmed().insert(pin.cid, confirmed);
+                        self.confirmations.confirm(&pin, release, now);
                         events.push(Event::Recover(pin.cid));
                     }
                     Err(still_needed) => {
                         round.kept += 1;
-                        self.note_fetched(pin.cid, still_needed.fetched());
+                        self.confirmations.note_fetched(pin.cid, still_needed.fetched());
                         events.push(Event::Kept(pin.cid, still_needed.to_string()));
                     }
                 }
             }
             self.apply(events)?;
             // Confirmed CIDs are unpinned first, so that confirmations do not become too old.
-            while self.confirmations.confirmed().len() >= CONFIRMED_MAX {
+            while self.confirmations.count_valid(self.now()) >= CONFIRMED_MAX {
                 sleep(&*self.parts.clock, UNPINNED_CHECK).await;
-                let now = self.now();
-                self.confirmations.confirmed().retain(|_, it| now < it.at.saturating_add(CONFIRMED_FOR));
             }
-        }
-    }
-
-    /// Records how much of the content the other peers have fetched.
-    fn note_fetched(&self, cid: Cid, fetched: u64) {
-        let mut known = self.confirmations.fetched();
-        if known.len() >= FETCHED_MAX {
-            known.clear(); // It is only for the estimate.
-        }
-        if fetched > 0 {
-            known.insert(cid, fetched);
         }
     }
 
@@ -271,7 +181,7 @@ impl TrackerShell {
 
     /// Counts the CIDs that wait to be unpinned here although others should hold them, and what they wait for.
     pub(super) fn count_surplus(&self) -> Result<Surplus, TrackerError> {
-        let (mut surplus, fetched) = (Surplus::default(), self.confirmations.fetched().clone());
+        let (mut surplus, fetched) = (Surplus::default(), self.confirmations.fetched());
         // While rows may be behind the pinset, as after a start or on a full disk, there may be more.
         surplus.pins += u64::from(!self.compared.load(Ordering::Acquire));
         let (store, mut failure) = (&*self.parts.store, None);

@@ -10,6 +10,7 @@ mod answering;
 mod compare;
 mod comparison_worker;
 pub mod config;
+mod confirmations;
 mod failed;
 mod flow;
 mod following;

@@ -7,8 +7,8 @@
 //! recovered. Both go page by page, so that other work goes first.
 
 use super::answering::Answering;
+use super::confirmations::Confirmations;
 use super::following::Waiters;
-use super::leaving::Confirmations;
 use super::pin_cache::PinCache;
 use super::progress::Progresses;
 use super::rows::Rows;
