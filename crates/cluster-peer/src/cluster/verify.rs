@@ -10,7 +10,7 @@ use cluster_core::pinset::sharded::{Whole, is_below_root};
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::{Cid, PeerId, Pin};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl MainCluster {
             Some(whole) => self.parts_to_check(whole, &pin).await?,
             None => (vec![pin], Vec::new()),
         };
-        let members = self.parts.consensus.peers().await?;
+        let members = self.all_members().await?;
         let mut orders = Orders::new();
         for pin in pins {
             reports.extend(self.unplaced_report(&pin));
@@ -69,13 +69,18 @@ impl MainCluster {
     /// Asks the members, and the absent peers to which pins are allocated.
     async fn plan_check_of_all(self: &Arc<Self>) -> Result<Plan, ClusterError> {
         self.check_first_pinset()?;
-        let mut peers = self.parts.consensus.peers().await?;
+        let mut peers = self.all_members().await?;
         peers.extend(blocking(|| self.state.placements())?.into_keys().flat_map(|placement| placement.peers));
         let this = Arc::clone(self);
         let unplaced = self.planner.placed(Arc::new(|at| is_unplaced(at.minimum, &at.peers))).err_into();
         let unplaced = unplaced.map_ok(move |pins| pins.iter().filter_map(|pin| this.unplaced_report(pin)).collect());
         let reports = stream::iter([Ok(self.audit_reports().await)]).chain(unplaced);
         Ok((peers.into_iter().map(|peer| (peer, Vec::new())).collect(), reports.boxed()))
+    }
+
+    /// With crdt, the peers of the consensus lack the members that are missing.
+    async fn all_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        Ok(&self.parts.consensus.peers().await? | &self.roster.voters().await?)
     }
 
     /// The pins of a root's parts, and the reports about those that are not pinned as it asks.

@@ -3,12 +3,14 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
 use super::scenarios::{DEAD_AFTER, count};
-use cluster_component::component::{Pins as _, Reports as _};
+use cluster_component::component::{Copies as _, Pins as _, Reports as _};
 use cluster_core::allocate::closest::is_closest;
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::net::Faults;
 use cluster_types::copies::CopyState;
+use cluster_types::integrity::CheckResult;
 use cluster_types::{Alert, Pin, PinMode, PinOptions, TrackerStatus};
+use futures::TryStreamExt;
 use std::collections::BTreeSet;
 
 #[test]
@@ -256,4 +258,19 @@ fn the_pins_of_a_member_that_has_just_crashed_are_listed_as_errors() {
     let failed = cluster.ask(0, |c| futures::TryStreamExt::try_concat(c.status_all(TrackerStatus::ERROR)));
 
     assert_eq!(Vec::from_iter(failed.expect("a list").iter().map(|status| status.cid)), [Some(held)]);
+}
+
+#[test]
+fn a_check_of_a_pin_for_every_peer_fails_at_a_missing_member() {
+    let mut cluster = Cluster::of(3, &setup(-1, -1));
+    cluster.pin(0, 1);
+    cluster.run(60);
+    cluster.crash(2);
+    cluster.run(100);
+
+    for cid in [Some(cid(1)), None] {
+        let reports = cluster.ask(0, |c| c.verify(cid).try_concat()).expect("reports");
+        let failed = reports.iter().filter(|report| report.result == CheckResult::Failed);
+        assert_eq!(Vec::from_iter(failed.map(|report| report.peer)), [cluster.id(2)]);
+    }
 }
