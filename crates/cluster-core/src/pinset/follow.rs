@@ -105,6 +105,14 @@ pub fn superseded(versions: &[Standing], keep: usize) -> Vec<bool> {
     versions.iter().enumerate().map(decide).collect()
 }
 
+/// Whether a peer should hold the `old` version, and not the other one.
+#[must_use]
+pub fn has_other_holder(old: &Pin, other: &Pin) -> bool {
+    // The request of a name has no allocations if another owner wants the content at every peer.
+    let lacks = |peer| !other.allocations.contains(peer);
+    !other.allocations.is_empty() && (old.allocations.is_empty() || old.allocations.iter().any(lacks))
+}
+
 /// The request for the next version. It has the options and the peers of `template`, so that these fetch only what has
 /// changed.
 #[must_use]

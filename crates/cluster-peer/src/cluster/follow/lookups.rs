@@ -1,5 +1,4 @@
-//! Looks followed names up: pins the content that a name resolves to now, and unpins earlier versions once that is
-//! complete.
+//! Looks followed names up: pins the content that a name resolves to now. `retention` then unpins earlier versions.
 
 use super::identities;
 use crate::cluster::MainCluster;
@@ -11,7 +10,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::follow::{self, Copies, Standing};
+use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
@@ -147,40 +146,6 @@ impl MainCluster {
             self.remove_versions(path, &late).await?;
         }
         Ok(!others.is_empty())
-    }
-
-    /// Only an answer shows which version is the `current` one: an import can have brought others.
-    async fn remove_superseded(&self, path: &str, current: Cid) -> Result<(), ClusterError> {
-        let versions = self.followed.versions(path)?;
-        let Some((_, latest)) = versions.first().filter(|(latest, _)| latest.cid == current) else { return Ok(()) };
-        let following = self.following(path)?;
-        // An import can have replaced the entry of the latest version since the lookup began.
-        let keep = following.terms().map_or(latest.keep, |terms| terms.keep.max(latest.keep)) as usize;
-        if versions.len() <= keep {
-            return Ok(());
-        }
-        let mut standings = Vec::new();
-        let now = self.parts.clock.now().wall;
-        for version in &versions {
-            standings.push(Standing {
-                copies: Copies::of(&version.0, &self.copies_of(&version.0).await?),
-                by: version.1.by,
-                number: version.1.version,
-                made: version.0.timestamp,
-                replaced_only_by: follow::replaced_only_by(version, now),
-            });
-        }
-        let superseded = identities(&versions).into_iter().zip(follow::superseded(&standings, keep));
-        let superseded: Vec<Version> = superseded.filter(|(_, goes)| *goes).map(|(version, _)| version).collect();
-        if superseded.is_empty() {
-            return Ok(());
-        }
-        let cids: Vec<Cid> = versions.iter().map(|(pin, _)| pin.cid).collect();
-        // A user or another peer can have changed the versions while the holders were asked.
-        if self.planner.confirmed(&cids).await? == cids && self.followed.versions(path)? == versions {
-            self.remove_versions(path, &superseded).await?;
-        }
-        Ok(())
     }
 }
 

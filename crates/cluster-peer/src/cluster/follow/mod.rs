@@ -3,6 +3,7 @@
 
 mod lookups;
 mod restoring;
+mod retention;
 
 pub(super) use restoring::Source;
 

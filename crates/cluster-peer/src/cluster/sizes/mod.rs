@@ -5,7 +5,7 @@ mod catching_up;
 mod recording;
 
 use super::MainCluster;
-use crate::census::{Asked, Question, Tally};
+use crate::census::{Asked, Question, Tally, all_of};
 use crate::usage::{Queue, known};
 use cluster_component::backoff::Backoff;
 use cluster_component::component::Reports;
@@ -39,9 +39,11 @@ impl MainCluster {
         Ok(pins.iter().zip(sizes).map(|(pin, size)| size.or_else(|| tally.size(&pin.cid))).collect())
     }
 
-    /// Whether no peer has ever had the content of a pin. One that does not answer can have it as a part of another pin.
+    /// Whether no peer has ever had the content of a pin. Any member can have it: as a former holder, or in another pin.
     pub(super) async fn is_awaited(&self, pin: &Pin) -> Result<bool, ClusterError> {
-        let tally = self.ask_holders([pin]).await?;
+        let mut peers = self.roster.present().await?;
+        peers.retain(|peer| self.roster.is_voter(peer) || pin.allocations.contains(peer));
+        let tally = self.census.take(Question::Status, all_of(&peers, &[pin.cid])).await;
         Ok(blocking(|| known::has_never_arrived(&*self.state, pin, tally.of(&pin.cid)))?
             && self.do_all_answer().await?)
     }

@@ -50,6 +50,45 @@ fn the_old_version_stays_until_the_new_one_has_all_its_copies() {
     assert_eq!(pinned(&cluster), [2], "the other peers still get the old answer, and do not act on it");
 }
 
+fn move_version(cluster: &Cluster, item: u8, peers: &[usize]) {
+    let edit = Edit::Place(cid(item), peers.iter().map(|number| cluster.id(*number)).collect());
+    let consensus = cluster.peers[0].consensus();
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+}
+
+#[test]
+fn a_version_that_is_moving_stays_and_one_that_has_never_arrived_goes() {
+    let cluster = Cluster::of(3, &Setup { repins: false, ..setup(1, 1) });
+    let mut options = PinOptions { user_allocations: Some(vec![cluster.id(2)]), ..PinOptions::default() };
+    Followed { keep: 2, ..Followed::default() }.set(&mut options, PATH);
+    point(&cluster, &[0], 1);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    cluster.run(10);
+    cluster.peers[1].daemon.world().unpinnable.extend([1, 2].map(|item| (cid(item), "not found".into())));
+    move_version(&cluster, 1, &[1]);
+
+    point(&cluster, &[0], 2);
+    assert_eq!(pinned(&cluster), [1, 2]);
+    point(&cluster, &[0], 3);
+    assert_eq!(pinned(&cluster), [1, 3]);
+}
+
+#[test]
+fn a_version_with_another_holder_stays_until_the_later_one_is_confirmed() {
+    let cluster = following();
+    let refusal = cluster_component::errors::ConnectorError::Forbidden("403".into());
+    cluster.peers[0].daemon.world().uncheckable.insert(cid(2), refusal);
+    cluster.peers[2].daemon.hold(cid(2));
+    point(&cluster, &[0], 2);
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    move_version(&cluster, 2, &[0, 1]);
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    cluster.peers[0].daemon.world().uncheckable.clear();
+    assert_eq!(pinned(&cluster), [2]);
+}
+
 #[test]
 fn other_peers_follow_the_name_while_the_first_is_absent() {
     let mut cluster = following();
