@@ -39,7 +39,7 @@ impl MainCluster {
         // requests well.
         for peer in self.parts.consensus.peers().await? {
             let collected = match checked.clone() {
-                Ok(()) => self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await,
+                Ok(()) => self.gc_at(peer).await,
                 Err(error) => Err(error),
             };
             match collected {
@@ -53,6 +53,19 @@ impl MainCluster {
             }
         }
         Ok(global)
+    }
+
+    async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
+        if self.health.is_reference(peer).await?
+            && let Some(successor) = self.successors_without_copy().await?.first()
+        {
+            let text = format!(
+                "nothing was collected, because a Go peer would remove the version that {successor} replaces: wait until \
+                 that pin has a copy, or unpin it"
+            );
+            return Err(ClusterError::Invalid(text).into());
+        }
+        self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await
     }
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {

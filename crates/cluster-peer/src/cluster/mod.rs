@@ -293,6 +293,6 @@ impl MainCluster {
 }
 
 /// The error for a peer that did not answer in time. As in the reference: the same text.
-fn late() -> RpcError {
+pub(crate) fn late() -> RpcError {
     RpcError::new(RpcErrorKind::Unreachable, "context deadline exceeded")
 }

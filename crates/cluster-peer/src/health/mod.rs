@@ -7,14 +7,14 @@ mod evidence;
 mod problems;
 
 use crate::census::Census;
-use crate::cluster::{ClusterConfig, Parts};
+use crate::cluster::{ClusterConfig, Parts, late};
 use crate::follow::FollowedNames;
 use crate::placement::{Planner, Roster};
 use crate::sharding::Sharding;
 use cluster_component::component::{Consensus, PeerMonitor, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::drain::pace::{Left, Pace};
 use cluster_types::health::{Copying, MemberHealth, PinsetState, Presence};
 use cluster_types::problem::Diagnosis;
@@ -178,9 +178,12 @@ impl Health {
     }
 
     /// Whether a peer answers as one of the reference.
-    pub(crate) async fn is_reference(&self, peer: PeerId) -> bool {
+    pub(crate) async fn is_reference(&self, peer: PeerId) -> Result<bool, RpcError> {
         let asked = self.rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ());
-        matches!(in_time(&*self.clock, REPORT_TIMEOUT, asked).await, Some(Err(error)) if error.is_unknown_call())
+        match in_time(&*self.clock, REPORT_TIMEOUT, asked).await.unwrap_or_else(|| Err(late())) {
+            Err(error) if error.is_unknown_call() => Ok(true),
+            answer => answer.map(|_| false),
+        }
     }
 
     /// `None`: the peer is of a kind that cannot report its pinset.

@@ -114,3 +114,24 @@ fn proc_a_peer_of_the_reference_that_joins_nine_of_ours_gets_all_metrics_and_pin
     }
     agree(&peers, 2);
 }
+
+#[test]
+fn proc_a_peer_of_the_reference_collects_nothing_while_a_replacement_has_no_copy() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [place, _]) = mixed_places(theirs());
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peer = Peer::start(place.path());
+    can_choose(&peer, 2);
+    let [old, new] = [1, 2].map(|number| cid(number).to_string());
+    assert_eq!(peer.ctl(&["pin", "add", "-r", "1", "--allocations", &first.id, "--wait", &old]).code, 0);
+    first.kubo.world().recursive.clear();
+    first.kubo.world().refuse_pins = Some("not found".into());
+    let is_refused = || peer.ctl(&["ipfs", "gc"]).stdout.contains("a Go peer would remove");
+
+    assert_eq!(peer.ctl(&["pin", "update", "--no-status", &old, &new]).code, 0);
+    assert!(!is_refused());
+    assert_eq!(peer.ctl(&["pin", "rm", "--no-status", &old]).code, 0);
+    assert!(is_refused());
+}

@@ -44,7 +44,7 @@ impl MainCluster {
         let members = self.roster.facts_of_present().await?.members;
         let is_unable = async |by: PeerId| {
             let is_down = members.get(&by)?.reach == Reach::Down;
-            (is_down || self.health.is_reference(by).await).then_some(by)
+            (is_down || self.health.is_reference(by).await == Ok(true)).then_some(by)
         };
         Ok(join_all(named.into_iter().map(is_unable)).await.into_iter().flatten().collect())
     }
