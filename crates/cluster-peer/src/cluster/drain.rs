@@ -13,6 +13,8 @@ use std::time::Duration;
 /// The timeout for a call to another peer about its draining.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
+const UNCOUNTED: &str = "it can have the only copies of pins that the peer which was asked has not received";
+
 /// Why a member does not accept a drain order.
 #[derive(Debug)]
 pub(super) enum DrainRefused {
@@ -126,8 +128,20 @@ impl MainCluster {
         let (peername, removes) = (self.roster.name_of(&peer), has_left);
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
-        let (only_copies, peer) = (self.only_copies_at(peer, !has_left && !unknown).await?, Some(peer));
-        Ok(DrainProgress { peer, peername, only_copies, unknown, state, removes, ..DrainProgress::default() })
+        let is_member = !has_left && !unknown;
+        let only_copies = self.only_copies_at(peer, is_member).await?;
+        let waiting =
+            Vec::from_iter((is_member && self.lacks_pinset()).then(|| Waiting::without_pins(UNCOUNTED.into())));
+        Ok(DrainProgress {
+            peer: Some(peer),
+            peername,
+            only_copies,
+            waiting,
+            unknown,
+            state,
+            removes,
+            ..DrainProgress::default()
+        })
     }
 
     /// Call this before the peer leaves because it is stopping.

@@ -2,7 +2,9 @@
 
 use super::MainCluster;
 use super::readiness::LACKS_PINSET;
+use crate::usage::known;
 use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
 use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
 use cluster_types::health::PinsetState;
@@ -12,11 +14,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl MainCluster {
-    /// How many pins of a peer no other peer holds. `is_member`: its pins include those for every peer.
+    /// How many pins of a peer no other peer holds. `is_member`: its pins include those for every peer, and those that
+    /// can have moved away from it before their new holders had them.
     pub(super) async fn only_copies_at(&self, peer: PeerId, is_member: bool) -> Result<u64, ClusterError> {
         let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
         let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
-        if placements.is_empty() {
+        let can_keep = is_member && self.roster.voters().await?.contains(&peer);
+        if placements.is_empty() && !can_keep {
             return Ok(0);
         }
         let mut facts = self.roster.facts_of_present().await?;
@@ -25,18 +29,24 @@ impl MainCluster {
         let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
         for other in others.clone() {
             // A pin without a copy is lacking at all its peers, and is counted at the first of them.
-            let is_counted_here = |pin: &&Pin| {
-                Placement::of(pin).is_some_and(|at| is_its(&at) && facts.holders(&at).first() == Some(&other))
+            let is_counted_here = |pin: &Pin| {
+                Placement::of(pin)
+                    .is_some_and(|at| (can_keep || is_its(&at)) && facts.holders(&at).first() == Some(&other))
             };
             // A peer does not list the pins that it has not received.
             let mut pages = match self.health.compare_pinset(other).await {
                 PinsetState::Same => Arc::clone(&self.planner).lacking_at(other),
                 _ => self.planner.wanted_at(other),
             };
-            while let Some(page) = pages.try_next().await? {
-                let cids: Vec<Cid> = page.iter().filter(is_counted_here).map(|pin| pin.cid).collect();
-                let survey = self.census.survey(&mut others, &cids).await;
-                count += cids.iter().filter(|cid| survey.count(cid, Counting::Readable) == 0).count() as u64;
+            while let Some(mut page) = pages.try_next().await? {
+                page.retain(is_counted_here);
+                let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;
+                page.retain(|pin| survey.count(&pin.cid, Counting::Readable) == 0);
+                let can_be_there = |pin: &&Pin| {
+                    !pin.is_remote_to(&peer)
+                        || known::has_never_arrived(&*self.state, pin, survey.of(&pin.cid)) != Ok(true)
+                };
+                count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
             }
         }
         Ok(count)

@@ -120,9 +120,10 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Result<(), Failure> {
     let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
-    if let Ok(DrainProgress { answers: false, only_copies, unknown, .. }) = before {
-        if only_copies == 0 && is_unlisted(client, peer).await {
-            if unknown && !force {
+    if let Ok(gone @ DrainProgress { answers: false, .. }) = &before {
+        let loss = loss(gone);
+        if loss.is_none() && is_unlisted(client, peer).await {
+            if gone.unknown && !force {
                 let reason = format!(
                     "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
                      If only other members have met it, pass --force"
@@ -130,7 +131,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
                 return Err(Failure::local("removing the peer", reason));
             }
             eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
-        } else if !confirm(name, only_copies, force)? {
+        } else if !confirm(name, loss.as_deref(), force)? {
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }
     }
@@ -157,14 +158,18 @@ async fn is_unlisted(client: &Client, peer: &PeerId) -> bool {
     !health.peers.iter().filter_map(|member| member.peer).chain(awaited).any(|known| known == *peer)
 }
 
-/// Prints how many pins would be lost by removing an unreachable peer. On a terminal, asks for confirmation.
-fn confirm(peer: &str, only_copies: u64, force: bool) -> Result<bool, Failure> {
-    let lost = match only_copies {
-        0 => "every pin that it holds has another copy".to_owned(),
-        pins => format!("{} would have no copy left", human::count(pins, "pin")),
-    };
-    eprintln!("{peer} does not answer: {lost}");
-    if force || only_copies == 0 || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+/// What the removal of an unreachable peer can cost. `None`: nothing.
+fn loss(gone: &DrainProgress) -> Option<String> {
+    let counted =
+        (gone.only_copies > 0).then(|| format!("{} would have no copy left", human::count(gone.only_copies, "pin")));
+    counted.into_iter().chain(gone.waiting.iter().map(human::waiting)).reduce(|all, more| format!("{all}, and {more}"))
+}
+
+/// Prints the [loss]. On a terminal, asks for confirmation.
+fn confirm(peer: &str, loss: Option<&str>, force: bool) -> Result<bool, Failure> {
+    let loss_text = cluster_cli::terminal::harmless(loss.unwrap_or("every pin that it holds has another copy"));
+    eprintln!("{peer} does not answer: {loss_text}");
+    if force || loss.is_none() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
     }
     eprint!("That content is lost, unless the peer joins again with `up --join`. Remove the peer? [y/N] ");

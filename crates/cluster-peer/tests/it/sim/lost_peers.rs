@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
 use super::scenarios::{DEAD_AFTER, count};
-use cluster_component::component::{Copies as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_core::allocate::closest::is_closest;
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::net::Faults;
@@ -255,7 +255,7 @@ fn the_pins_of_a_member_that_has_just_crashed_are_listed_as_errors() {
     cluster.run(5);
     cluster.crash(2);
 
-    let failed = cluster.ask(0, |c| futures::TryStreamExt::try_concat(c.status_all(TrackerStatus::ERROR)));
+    let failed = cluster.ask(0, |c| c.status_all(TrackerStatus::ERROR).try_concat());
 
     assert_eq!(Vec::from_iter(failed.expect("a list").iter().map(|status| status.cid)), [Some(held)]);
 }
@@ -273,4 +273,26 @@ fn a_check_of_a_pin_for_every_peer_fails_at_a_missing_member() {
         let failed = reports.iter().filter(|report| report.result == CheckResult::Failed);
         assert_eq!(Vec::from_iter(failed.map(|report| report.peer)), [cluster.id(2)]);
     }
+}
+
+#[test]
+fn the_only_copies_of_a_stopped_peer_include_one_that_was_moving_but_none_that_has_never_arrived() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    cluster.peers[..2]
+        .iter()
+        .for_each(|peer| peer.daemon.world().unpinnable.extend([1, 2].map(|item| (cid(item), "no".into()))));
+    let stopped = cluster.id(2);
+    cluster.pin_at(0, 1, stopped);
+    cluster.pin_at(0, 2, cluster.id(1));
+    cluster.run(10);
+    cluster.ask(0, move |c| async move { c.peer_remove(stopped).await }).expect("draining");
+    cluster.run(20);
+    assert!(cluster.stored(0, 1).is_some_and(|pin| pin.is_remote_to(&stopped)));
+
+    cluster.crash(2);
+
+    assert_eq!(
+        cluster.ask(0, move |c| async move { c.peer_drain(stopped, None).await }).expect("progress").only_copies,
+        1
+    );
 }
