@@ -9,6 +9,7 @@ use cluster_component::backoff::Backoff;
 use cluster_component::component::Pace;
 use cluster_component::errors::{ClusterError, ConnectorError, TrackerError};
 use cluster_component::ports::{Clock, sleep};
+use cluster_component::refusal::RefusalCause;
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
@@ -116,7 +117,7 @@ impl Integrity {
         }
     }
 
-    async fn trace_damage(&self) -> Result<(), TrackerError> {
+    async fn trace_damage(&self) -> Result<(), ClusterError> {
         let pace = self.pace_of_pass(&self.load_scrub()?, TRACING_INTERVAL).await?;
         let reading = self.begin_pass(Arc::clone(&pace));
         let mut after = None;
@@ -132,7 +133,7 @@ impl Integrity {
     }
 
     /// Also returns how long to wait before the next call.
-    async fn scrub_if_due(&self) -> Result<(Step, Duration), TrackerError> {
+    async fn scrub_if_due(&self) -> Result<(Step, Duration), ClusterError> {
         let stored = self.load_scrub()?;
         let wait = stored.schedule(self.scrub_interval).wait(self.clock.now().wall);
         if stored.current.is_none() && !wait.is_zero() {
@@ -166,7 +167,7 @@ impl Integrity {
         }
     }
 
-    async fn scrub_pass(&self, stored: Stored) -> Result<(), TrackerError> {
+    async fn scrub_pass(&self, stored: Stored) -> Result<(), ClusterError> {
         let mut pass =
             stored.current.unwrap_or(Pass { began_at: self.clock.now().wall, after: None, pins: 0, bytes: 0 });
         self.save_scrub(Stored { current: Some(pass), ..stored });
@@ -206,7 +207,7 @@ impl Integrity {
 
     /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is
     /// down.
-    async fn scrub_pin(&self, listed: &Pin, pace: &Pace, reading: &Reading) -> Result<Option<u64>, TrackerError> {
+    async fn scrub_pin(&self, listed: &Pin, pace: &Pace, reading: &Reading) -> Result<Option<u64>, ClusterError> {
         if !self.index()?.is_own(listed) {
             return Ok(None);
         }
@@ -219,7 +220,7 @@ impl Integrity {
                 // Its bytes can be good, and no repair would change the answer.
                 Err(error) if error.is_blocked() => break,
                 // That is no damage either. The pass continues here when the daemon allows it.
-                Err(error @ ConnectorError::Forbidden(_)) => return Err(TrackerError::Daemon(error)),
+                Err(error) if is_refusal(&error) => return Err(error.into()),
                 Err(error) => error,
             };
             attempts += u32::from(self.connector.id().await.is_ok());
@@ -248,6 +249,11 @@ impl Integrity {
     }
 }
 
+/// Whether a request was turned away, also by a proxy, before the daemon has tried to read.
+fn is_refusal(error: &ConnectorError) -> bool {
+    matches!(error, ConnectorError::Forbidden(_)) || error.refusal() == Some(RefusalCause::Other)
+}
+
 /// Runs a pass whenever one is due.
 struct RegularScrub {
     integrity: Arc<Integrity>,
@@ -267,7 +273,7 @@ impl Worker for RegularScrub {
     }
 
     fn log(&self, error: &ClusterError) {
-        tracing::warn!(%error, "the scrub cannot read the datastore: will retry");
+        tracing::warn!(%error, "the scrub has stopped: will retry");
     }
 }
 
@@ -290,6 +296,6 @@ impl Worker for DamageSearch {
     }
 
     fn log(&self, error: &ClusterError) {
-        tracing::warn!(%error, "the check of all copies cannot read the datastore: will retry");
+        tracing::warn!(%error, "the check of all copies has stopped: will retry");
     }
 }

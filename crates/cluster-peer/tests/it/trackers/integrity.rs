@@ -273,20 +273,21 @@ async fn the_scrub_reports_a_copy_that_cannot_be_read_but_not_one_that_is_denied
 
 #[tokio::test]
 async fn the_scrub_waits_while_the_daemon_refuses_reads_and_calls_no_copy_damaged() {
-    let (world, _) = holding(1).await;
-    let refusal = cluster_component::errors::ConnectorError::Forbidden("403".into());
-    world.daemon.world().uncheckable.insert(cid(0), refusal);
-    let (tracker, _tasks) = world.start(SCRUBBING[0]).await;
+    use cluster_component::errors::ConnectorError::{Daemon, Forbidden};
+    use cluster_component::refusal::DaemonRefusal;
+    for refusal in [Forbidden("403".into()), Daemon(DaemonRefusal::of_response("block/get", 401, b""))] {
+        let (world, _) = holding(1).await;
+        world.daemon.world().uncheckable.insert(cid(0), refusal);
+        let (tracker, _tasks) = world.start(SCRUBBING[0]).await;
 
-    pass(&world, 90).await;
-    assert_eq!(
-        (tracker.scrub().last_pass_at, tracker.status(&cid(0)).await.status.status),
-        (None, TrackerStatus::PINNED)
-    );
+        pass(&world, 90).await;
+        assert_eq!(tracker.scrub().last_pass_at, None);
+        assert_eq!(tracker.status(&cid(0)).await.status.status, TrackerStatus::PINNED);
 
-    world.daemon.world().uncheckable.clear();
-    pass(&world, 90).await;
-    assert!(tracker.scrub().last_pass_at.is_some());
+        world.daemon.world().uncheckable.clear();
+        pass(&world, 90).await;
+        assert!(tracker.scrub().last_pass_at.is_some());
+    }
 }
 
 #[tokio::test]
