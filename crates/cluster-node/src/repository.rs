@@ -124,9 +124,10 @@ impl Repository {
     pub fn local_roots(configuration: &Configuration, folder: &Folder) -> Result<BTreeSet<Cid>, RepositoryError> {
         let repository = Self::open(configuration, folder)?;
         let mut roots = repository.node.roots()?;
+        let has_begun = cluster_peer::former::has_begun(&*repository.store)?;
         repository.close()?;
         let state = Offline::open(configuration, folder)?;
-        if state.awaits_pinset()? || state.was_cleaned()? {
+        if !has_begun || state.awaits_pinset()? || state.was_cleaned()? {
             return Err(RepositoryError::LacksPinset);
         }
         state.each(&mut |pin| {

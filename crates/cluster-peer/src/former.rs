@@ -134,6 +134,14 @@ pub(crate) fn note_start(store: &dyn Datastore, now: Timestamp) -> Result<(), St
     if KEPT.get(store)?.is_none() { KEPT.set(store, Some(&now)) } else { Ok(()) }
 }
 
+/// Whether the peer has run, or has imported its pinset, since it was set up or cleaned.
+///
+/// # Errors
+/// When the store fails.
+pub fn has_begun(store: &dyn Datastore) -> Result<bool, StoreError> {
+    Ok(KEPT.get(store)?.is_some())
+}
+
 /// Whether the peer has had its pinset since before this time, or has imported it.
 pub(crate) fn has_kept(store: &dyn Datastore, before: Timestamp) -> Result<bool, StoreError> {
     Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero() || since < before))

@@ -113,6 +113,7 @@ fn proc_only_imported_roots_that_the_pinset_lacks_are_listed_and_can_be_unpinned
         imported(home.path(), &["--car", &file]).remove(0)
     });
     let run = |args: &[&str]| CtlRun::of(service().arg("--config").arg(home.path()).args(args));
+    assert_eq!(run(&["embedded", "ls"]).code, 1);
     let peer = Peer::start(home.path());
     assert_eq!(peer.ctl(&["pin", "add", "--wait", &shared]).code, 0);
     drop(peer);
