@@ -9,10 +9,12 @@
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
+//! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
-//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time can still move
+//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time can still move, and then
+//!                                its terms
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
@@ -124,13 +126,19 @@ impl Following {
     /// The terms of the name, if it has any yet.
     #[must_use]
     pub fn terms(&self) -> Option<Terms> {
-        ["terms", "adopted"].iter().find_map(|key| Terms::parse(self.records.get(&self.key(key))?))
+        let asked = self.below("terms").filter_map(|(_, terms)| Terms::parse(terms)).reduce(Terms::and);
+        asked.or_else(|| Terms::parse(self.records.get(&self.key("adopted"))?))
     }
 
-    /// The edits by which a client sets the terms.
+    /// The edits by which a client sets the terms, with this version. `writer` is its peer, unless the consensus orders the
+    /// changes of all peers.
     #[must_use]
-    pub fn set_terms(&self, terms: Terms) -> Vec<Edit> {
-        vec![Edit::Record(self.key("terms"), Some(terms.text().into())), Edit::Record(self.key("adopted"), None)]
+    pub fn set_terms(&self, version: Version, terms: Terms, writer: Option<PeerId>) -> Vec<Edit> {
+        let own = self.key(&writer.map_or("terms".into(), |peer| format!("terms/{peer}")));
+        let seen = self.below("terms").map(|(key, _)| key.clone()).filter(|key| *key != own);
+        let removed = Vec::from_iter(seen.chain([self.key("adopted")]).map(|key| Edit::Record(key, None)));
+        [vec![Edit::Record(own, Some(terms.text().into())), given(self.start_of(version), version, terms)], removed]
+            .concat()
     }
 
     /// The edits by which a peer gives terms to a name that has none. Those of a client always come first.
@@ -139,19 +147,17 @@ impl Following {
         vec![Edit::Record(self.key("adopted"), Some(terms.text().into()))]
     }
 
-    /// Whether a peer has made this version while it knew other terms of the name.
+    /// Whether this version was made while its peer knew other terms of the name.
     #[must_use]
     pub fn has_other_terms(&self, version: Version, terms: Terms) -> bool {
-        let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
-        let made = self.records.get(&self.key_of(version)).and_then(|made| made.strip_prefix(&maker[..]));
-        made.and_then(Terms::parse).is_some_and(|known| known != terms)
+        self.outdated(version, terms).next().is_some()
     }
 
     /// The edits after these versions have got the terms. What a client changes in them later stays.
     #[must_use]
     pub fn raised(&self, versions: &[Version], terms: Terms) -> Vec<Edit> {
-        let changed = versions.iter().filter(|version| self.has_other_terms(**version, terms));
-        changed.map(|version| self.made(*version, terms)).collect()
+        let edits = |&version: &Version| self.outdated(version, terms).map(move |key| given(key, version, terms));
+        versions.iter().flat_map(edits).collect()
     }
 
     /// The edits by which a client follows the name, before it sets this version.
@@ -164,7 +170,7 @@ impl Following {
         let own = self.key(&format!("on/{}", origin.peer));
         let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
         let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
-        let asked = format!("{}start", self.prefix_of(version.cid, version.number, version.by));
+        let asked = self.start_of(version);
         let maker = version.by.map(PeerId::to_bytes);
         [vec![Edit::Record(own, Some(origin.line().into())), Edit::Record(asked, maker)], removed].concat()
     }
@@ -224,14 +230,30 @@ impl Following {
     /// The edit by which a version gets later changes of these terms, also if it is made at the same time.
     #[must_use]
     pub fn made(&self, version: Version, terms: Terms) -> Edit {
-        let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
-        Edit::Record(self.key_of(version), Some([maker, terms.text().into()].concat()))
+        given(self.key_of(version), version, terms)
     }
 
     /// Peers that start at the same time have a record each: a stop can have seen only one of them.
     fn starts(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
-        let on = self.key("on");
-        self.records.iter().filter(move |(key, _)| key.starts_with(&on))
+        self.below("on")
+    }
+
+    fn below(&self, name: &'static str) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+        let prefix = self.key(name);
+        self.records.iter().filter(move |(key, _)| key.starts_with(&prefix))
+    }
+
+    /// The keys of those records of a version that have other terms.
+    fn outdated(&self, version: Version, terms: Terms) -> impl Iterator<Item = String> {
+        let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
+        [self.key_of(version), self.start_of(version)].into_iter().filter(move |key| {
+            let given = self.records.get(key).and_then(|record| record.strip_prefix(&maker[..]));
+            given.and_then(Terms::parse).is_some_and(|given| given != terms)
+        })
+    }
+
+    fn start_of(&self, Version { cid, number, by, .. }: Version) -> String {
+        format!("{}start", self.prefix_of(cid, number, by))
     }
 
     fn keys_of(&self, cid: Cid, number: u64, by: Option<PeerId>) -> impl Iterator<Item = &String> {
@@ -251,6 +273,12 @@ impl Following {
     fn key(&self, rest: &str) -> String {
         format!("{}{rest}", self.prefix)
     }
+}
+
+/// The record that names the maker of a version, and the terms that it has got.
+fn given(key: String, version: Version, terms: Terms) -> Edit {
+    let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
+    Edit::Record(key, Some([maker, terms.text().into()].concat()))
 }
 
 fn origins(record: &[u8]) -> Vec<Origin> {

@@ -2,7 +2,7 @@
 //! are a record of the name, because a client can change or remove each single version.
 
 use cluster_types::follow::{Followed, KEEP_MAX, KEY_PREFIX};
-use cluster_types::{Owner, Pin, PinMode, PinOptions, Requests, Timestamp};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Requests, Timestamp};
 
 /// What a client has asked for all versions of a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,8 +49,16 @@ impl Terms {
         }
     }
 
-    /// Gives a version of the name at least these terms. It keeps what it has beyond them.
-    pub fn raise(&self, request: &mut Pin, path: &str) {
+    /// The terms that satisfy both.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        let cid = Cid(Default::default());
+        let mut both = self.request(cid);
+        super::requests::raise(&mut both, &other.request(cid));
+        Self::of(&both, &Followed { keep: self.keep.max(other.keep), ..Followed::default() })
+    }
+
+    fn request(&self, cid: Cid) -> Pin {
         let options = PinOptions {
             expire_at: self.expires.map_or(Timestamp::ZERO, |secs| Timestamp::from_unix(secs, 0)),
             replication_factor_min: self.copies_min,
@@ -58,8 +66,13 @@ impl Terms {
             mode: PinMode::from_max_depth(self.max_depth),
             ..PinOptions::default()
         };
+        Pin { max_depth: self.max_depth, ..Pin::new(cid, options) }
+    }
+
+    /// Gives a version of the name at least these terms. It keeps what it has beyond them.
+    pub fn raise(&self, request: &mut Pin, path: &str) {
         let entry = Followed::of(&request.options, path).unwrap_or_default();
-        let mut asked = Pin { max_depth: self.max_depth, ..Pin::new(request.cid, options) };
+        let mut asked = self.request(request.cid);
         entry.set(&mut asked.options, path);
         let mut both = Requests::shared(request.clone());
         both.by_owner.insert(Owner::followed(path), asked);

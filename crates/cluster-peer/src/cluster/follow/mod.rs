@@ -10,6 +10,7 @@ pub(super) use restoring::Source;
 use super::MainCluster;
 use super::requests::copies;
 use crate::pinlog::Change;
+use cluster_component::component::Leadership;
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow;
@@ -45,13 +46,14 @@ impl MainCluster {
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
-        self.set_terms(&path, &logged, Terms::of(&logged, &asked)).await.map(|()| logged)
+        self.set_terms(&path, Version::of(&logged, &next), Terms::of(&logged, &asked)).await.map(|()| logged)
     }
 
     /// Records the terms of the version that a client has just asked for, and gives them to the earlier ones. These can
     /// also get a lower `keep`, because each becomes the latest when those after it are removed.
-    async fn set_terms(&self, path: &str, latest: &Pin, terms: Terms) -> Result<(), ClusterError> {
-        self.log_records(self.following(path)?.set_terms(terms)).await?;
+    async fn set_terms(&self, path: &str, latest: Version, terms: Terms) -> Result<(), ClusterError> {
+        let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
+        self.log_records(self.following(path)?.set_terms(latest, terms, writer)).await?;
         let mut earlier = identities(&self.followed.versions(path)?);
         earlier.retain(|version| version.cid != latest.cid);
         self.raise_versions(path, &earlier, terms, Some(terms.keep)).await

@@ -813,3 +813,36 @@ fn a_list_that_extends_a_version_extends_the_request_of_its_name() {
     let lives = Vec::from_iter(requests.into_iter().map(|(owner, pin)| (owner, pin.options.expire_at)));
     assert_eq!(lives, [(Owner::followed(PATH), Timestamp::ZERO)]);
 }
+
+#[test]
+fn options_with_which_two_sides_of_a_partition_follow_a_name_combine_until_it_is_followed_again() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    let follow = |at: usize, keep, mut options: PinOptions| {
+        Followed { keep, ..Followed::default() }.set(&mut options, PATH);
+        cluster.ask(at, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    };
+    let terms = |item| {
+        let options = cluster.stored(1, item).expect("a version").options;
+        (
+            options.expire_at.is_zero(),
+            options.replication_factor_min,
+            Followed::of(&options, PATH).expect("an entry").keep,
+        )
+    };
+    let expire_at = cluster.peers[0].clock.now().wall.saturating_add(Duration::from_secs(3_600));
+    let expiring = PinOptions { expire_at, ..PinOptions::default() };
+    point(&cluster, &[0, 1, 2], 1);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    follow(0, 1, super::cluster::copies(2));
+    point(&cluster, &[2], 2);
+    follow(2, 3, expiring.clone());
+
+    point(&cluster, &[0, 1, 2], 3);
+    cluster.net.heal();
+    assert_eq!(pinned(&cluster), [1, 2, 3]);
+    assert_eq!([1, 2, 3].map(terms), [(true, 2, 3); 3]);
+
+    follow(1, 1, expiring);
+    cluster.run(180);
+    assert_eq!(terms(3), (false, 1, 1));
+}
