@@ -57,11 +57,11 @@ impl MainCluster {
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
         if self.health.is_reference(peer).await?
-            && let Some(successor) = self.successors_without_copy().await?.first()
+            && let Some(pin) = self.depending_on_unpinned().await?.first()
         {
             let text = format!(
-                "nothing was collected, because a Go peer would remove the version that {successor} replaces: wait until \
-                 that pin has a copy, or unpin it"
+                "nothing was collected, because a Go peer would remove what it has of {pin}, or of a version that this \
+                 replaces: wait until that pin has a copy, or unpin it"
             );
             return Err(ClusterError::Invalid(text).into());
         }

@@ -3,13 +3,14 @@
 use super::MainCluster;
 use super::readiness::LACKS_PINSET;
 use crate::usage::known;
+use cluster_component::PAGE_MAX;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -50,6 +51,34 @@ impl MainCluster {
             }
         }
         Ok(count)
+    }
+
+    /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster
+    /// before, or they replace a version that is unpinned. A peer of the reference neither reports nor keeps such blocks.
+    pub(super) async fn depending_on_unpinned(&self) -> Result<BTreeSet<Cid>, ClusterError> {
+        let facts = self.roster.facts_of_present().await?;
+        let replacements = self.replacements()?;
+        let replaced = BTreeSet::from_iter(replacements.pairs().map(|(_, old)| old));
+        let can_depend = |pin: &&Pin| {
+            replaced.contains(&pin.cid)
+                || known::was_complete(&*self.state, pin) != Ok(false)
+                || replacements.before(pin).iter().any(|old| self.state.contains(old) != Ok(true))
+        };
+        let holders = facts.up().filter(|peer| self.health.matters(peer).unwrap_or(true));
+        let mut lists = Vec::from_iter(holders.map(|peer| Arc::clone(&self.planner).lacking_at(*peer)));
+        lists.push(self.planner.placed(Arc::new(move |at| facts.copies(at) == 0)).err_into().boxed());
+        let mut found = BTreeSet::new();
+        for mut pages in lists {
+            while found.len() < PAGE_MAX
+                && let Some(page) = pages.try_next().await?
+            {
+                // No peer holds the root of sharded content.
+                let held = page.iter().filter(|pin| Placement::of(pin).is_some());
+                let cids = blocking(|| held.filter(can_depend).map(|pin| pin.cid).collect());
+                found.extend(self.without_copy(cids).await?);
+            }
+        }
+        Ok(found)
     }
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of

@@ -41,8 +41,8 @@ const PINS_AT_ONCE: usize = 1_000;
 /// Why a peer stays although it has no pins left.
 const LACKING: &str = "they are shards without a copy, and this peer can have their blocks: wait until the cluster has pinned them \
                        again, or unpin their root";
-const REPLACING: &str = "they have no copy yet, and this peer can have the versions that they replace: provide their content, pin \
-                         those versions again, or unpin them";
+const UNPINNED: &str = "they have no copy, and this peer can have their blocks or the versions that they replace: provide their \
+                        content, or unpin them and pin those versions again";
 
 /// The peers that are being replaced, and how far that is.
 pub(super) type Replaced = BTreeMap<PeerId, (DrainProgress, Pace)>;
@@ -129,7 +129,7 @@ impl MainCluster {
         // It unpins the shards that a removed root shares with others, and does not say that it still has their blocks. This
         // comes first, since they can be pinned at it again.
         self.parts_without_copy().await?.into_iter().for_each(|part| count_waiting(&mut waiting, LACKING, part));
-        self.successors_without_copy().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, REPLACING, cid));
+        self.depending_on_unpinned().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UNPINNED, cid));
         let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
             let extended = self.planner.duplicate(replaced, page?, &mut waiting).await?;

@@ -16,7 +16,6 @@ use cluster_core::pinset::follow;
 use cluster_core::pinset::replaced::{self, Replacements};
 use cluster_types::copies::Counting;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
-use futures::TryStreamExt;
 use std::sync::Arc;
 
 impl MainCluster {
@@ -110,22 +109,6 @@ impl MainCluster {
         let survey = self.census.take(Question::Status, all_of(&peers, &cids)).await;
         cids.retain(|cid| survey.count(cid, Counting::Readable) == 0);
         Ok(cids)
-    }
-
-    /// The pins without a copy that replace a version which is unpinned. A peer of the reference can have the only blocks of
-    /// that version, and does not keep them. This reads the whole pinset.
-    pub(super) async fn successors_without_copy(&self) -> Result<Vec<Cid>, ClusterError> {
-        let replacements = self.replacements()?;
-        let replaces = |pin: &&Pin| replacements.before(pin).iter().any(|old| self.state.contains(old) != Ok(true));
-        let mut lacking = Vec::new();
-        let mut pages = Arc::clone(&self.state).list();
-        while let Some(page) = pages.try_next().await? {
-            let whole = page.iter().filter(|pin| pin.kind == PinType::Data);
-            let successors = blocking(|| Vec::from_iter(whole.filter(replaces).map(|pin| pin.cid)));
-            lacking.extend(self.without_copy(successors).await?);
-            tokio::task::yield_now().await;
-        }
-        Ok(lacking)
     }
 
     pub(super) fn replacements(&self) -> Result<Replacements, ClusterError> {

@@ -110,7 +110,7 @@ impl Health {
     }
 
     /// Whether the cluster relies on a peer. It does not on followers without pins, which other people run.
-    pub(super) fn matters(&self, peer: &PeerId) -> Result<bool, ClusterError> {
+    pub(crate) fn matters(&self, peer: &PeerId) -> Result<bool, ClusterError> {
         let is_own = *peer == self.rpc.me() || self.roster.is_voter(peer);
         Ok(is_own || self.planner.allocated_to(&[*peer].into())? > 0)
     }

@@ -18,7 +18,10 @@ pub(crate) fn size(state: &dyn StateRead, pin: &Pin) -> Result<Option<u64>, Stat
 
 /// Whether no peer has ever had all content of a pin. `copies` are the answers of the peers that should hold it.
 pub(crate) fn has_never_arrived(state: &dyn StateRead, pin: &Pin, copies: &[PeerCopy]) -> Result<bool, StateError> {
-    Ok(complete::is_still_awaited(copies)
-        && record(state, pin)?.is_none()
-        && !complete::is_assumed(pin, state.record(complete::SINCE)?.as_deref()))
+    Ok(complete::is_still_awaited(copies) && !was_complete(state, pin)?)
+}
+
+/// Whether the content of a pin has a record, or counts as complete without one.
+pub(crate) fn was_complete(state: &dyn StateRead, pin: &Pin) -> Result<bool, StateError> {
+    Ok(record(state, pin)?.is_some() || complete::is_assumed(pin, state.record(complete::SINCE)?.as_deref()))
 }

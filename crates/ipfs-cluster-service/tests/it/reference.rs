@@ -126,12 +126,17 @@ fn proc_a_peer_of_the_reference_collects_nothing_while_a_replacement_has_no_copy
     can_choose(&peer, 2);
     let [old, new] = [1, 2].map(|number| cid(number).to_string());
     assert_eq!(peer.ctl(&["pin", "add", "-r", "1", "--allocations", &first.id, "--wait", &old]).code, 0);
-    first.kubo.world().recursive.clear();
-    first.kubo.world().refuse_pins = Some("not found".into());
+    [&first, &place].into_iter().for_each(|it| it.kubo.world().refuse_pins = Some("not found".into()));
     let is_refused = || peer.ctl(&["ipfs", "gc"]).stdout.contains("a Go peer would remove");
 
     assert_eq!(peer.ctl(&["pin", "update", "--no-status", &old, &new]).code, 0);
+    until(&peer, &["status", &new], |status| status.contains("PIN_ERROR"));
     assert!(!is_refused());
     assert_eq!(peer.ctl(&["pin", "rm", "--no-status", &old]).code, 0);
+    assert!(is_refused());
+
+    until(&peer, &["status", &old], |_| !first.kubo.world().recursive.contains(&old));
+    assert_eq!(peer.ctl(&["pin", "add", "-r", "1", "--allocations", &place.id, &old]).code, 0);
+    assert_eq!(peer.ctl(&["pin", "rm", "--no-status", &new]).code, 0);
     assert!(is_refused());
 }
