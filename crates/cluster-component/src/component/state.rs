@@ -9,6 +9,7 @@ use cluster_types::{Cid, Edit, Pin, PinsetDigest, Placement, Requests, StateEntr
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Reading the pinset.
@@ -33,6 +34,15 @@ pub trait StateRead: Send + Sync + 'static {
     /// When the store cannot be read.
     fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
         Ok(self.page(after, limit)?.into_iter().map(Requests::shared).collect())
+    }
+
+    /// Visits the requests for all CIDs as they are at one moment, in the listing order, until the visitor breaks. Returns
+    /// whether this state can do that; by default it cannot.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn visit_snapshot(&self, _visit: &mut dyn FnMut(Requests) -> ControlFlow<()>) -> Result<bool, StateError> {
+        Ok(false)
     }
 
     /// The records of the cluster whose keys begin with `prefix`. By default there are none.

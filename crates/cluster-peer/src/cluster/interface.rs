@@ -109,10 +109,7 @@ impl Pins for MainCluster {
     }
 
     fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
-        match self.check_first_pinset() {
-            Ok(()) => self.list_entries(),
-            Err(error) => futures::stream::iter([Err(error)]).boxed(),
-        }
+        futures::stream::once(async { self.export_entries() }).try_flatten().boxed()
     }
 
     fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {

@@ -18,6 +18,7 @@ mod drain;
 mod early_uploads;
 mod expiry;
 mod explain;
+mod export;
 mod follow;
 mod gc;
 mod graph;

@@ -356,6 +356,12 @@ impl StateRead for DsState {
         self.page_of(after, (limit, listing::SHORT), requests)
     }
 
+    fn visit_snapshot(&self, visit: &mut dyn FnMut(Requests) -> ControlFlow<()>) -> Result<bool, StateError> {
+        let read = |key: &[u8], row: &[u8]| Some(cid_of(key).and_then(|cid| requests(cid, row)));
+        listing::scan(&*self.store, Table::Pins, Bound::Included(PINS), read, |requests, _| visit(requests))
+            .map(|()| true)
+    }
+
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
         let mut records = Vec::new();
         self.store.scan_prefix(Table::Pins, &record_key(prefix), &mut |key, row| {

@@ -26,18 +26,30 @@ pub(super) fn page<T>(
     if limit == 0 {
         return Ok(pins);
     }
-    store.scan(table, from.as_ref().map(Vec::as_slice), Bound::Unbounded, &mut |key, row| {
-        match pin(key, row) {
-            Some(Ok(pin)) => {
-                bytes = bytes.saturating_sub(row.len());
-                pins.push(pin);
-            }
-            Some(Err(error)) => tracing::warn!(%error, "skipping an unreadable pin in the list"),
-            None => {}
-        }
+    scan(store, table, from.as_ref().map(Vec::as_slice), pin, |pin, row_bytes| {
+        bytes = bytes.saturating_sub(row_bytes);
+        pins.push(pin);
         if pins.len() < limit && bytes > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     Ok(pins)
+}
+
+/// Visits the pins that a table has at one moment, each with the size of its row. `pin` is as for a [page].
+pub(super) fn scan<T>(
+    store: &dyn Datastore,
+    table: Table,
+    from: Bound<&[u8]>,
+    pin: impl Fn(&[u8], &[u8]) -> Option<Result<T, StateError>>,
+    mut visit: impl FnMut(T, usize) -> ControlFlow<()>,
+) -> Result<(), StateError> {
+    Ok(store.scan(table, from, Bound::Unbounded, &mut |key, row| {
+        match pin(key, row) {
+            Some(Ok(pin)) => return visit(pin, row.len()),
+            Some(Err(error)) => tracing::warn!(%error, "skipping an unreadable pin in the list"),
+            None => {}
+        }
+        ControlFlow::Continue(())
+    })?)
 }
 
 /// All pins in the listing order.

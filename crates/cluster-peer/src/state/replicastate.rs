@@ -12,7 +12,7 @@ use cluster_types::store::{Datastore, Table};
 use cluster_types::{Cid, Pin, PinsetDigest, Placement, Requests};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 /// The pinset in the datastore.
@@ -40,15 +40,17 @@ impl ReplicaState {
 
     fn read_page<T>(&self, after: Option<&Cid>, limit: (usize, usize), read: Read<T>) -> Result<Vec<T>, StateError> {
         let from = after.map_or(Bound::Unbounded, |cid| Bound::Excluded(cid.sort_key()));
-        listing::page(&*self.store, Table::CrdtPins, from, limit, |key, row| {
-            let cid = Cid::from_sort_key(key).ok()?;
-            read(row, cid).map_err(|error| damaged(cid, &error)).transpose()
-        })
+        listing::page(&*self.store, Table::CrdtPins, from, limit, |key, row| read_row(key, row, read))
     }
 }
 
 /// Reads a row. `None` if it has no request.
 type Read<T> = fn(&[u8], Cid) -> Result<Option<T>, PinProtoError>;
+
+fn read_row<T>(key: &[u8], row: &[u8], read: Read<T>) -> Option<Result<T, StateError>> {
+    let cid = Cid::from_sort_key(key).ok()?;
+    read(row, cid).map_err(|error| damaged(cid, &error)).transpose()
+}
 
 fn requests_in(row: &[u8], cid: Cid) -> Result<Option<Requests>, PinProtoError> {
     Ok(Some(Row::requests_in(row, cid)?).filter(|requests| !requests.by_owner.is_empty()))
@@ -83,6 +85,12 @@ impl StateRead for ReplicaState {
 
     fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
         self.read_page(after, (limit, listing::SHORT), requests_in)
+    }
+
+    fn visit_snapshot(&self, visit: &mut dyn FnMut(Requests) -> ControlFlow<()>) -> Result<bool, StateError> {
+        let read = |key: &[u8], row: &[u8]| read_row(key, row, requests_in);
+        listing::scan(&*self.store, Table::CrdtPins, Bound::Unbounded, read, |requests, _| visit(requests))
+            .map(|()| true)
     }
 
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {

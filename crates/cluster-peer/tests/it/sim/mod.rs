@@ -13,6 +13,7 @@ mod content;
 mod derived;
 mod disk;
 mod embedded;
+mod exports;
 mod follow;
 mod gc;
 mod health;

@@ -1,0 +1,42 @@
+//! Exports of a pinset that changes meanwhile.
+
+use super::cluster::{Cluster, copies};
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::Pins as _;
+use cluster_testkit::chance::numbered_cid;
+use cluster_types::{Edit, Owner, Pin, StateEntry};
+use futures::TryStreamExt;
+
+const PINS: u64 = 40;
+
+#[test]
+fn an_export_has_the_pins_of_one_moment_while_they_are_replaced() {
+    // They are so large that they need several pages, and a file.
+    let request = |number| {
+        let mut pin = Pin::new(numbered_cid(number), copies(-1));
+        pin.options.name = "n".repeat(10_000);
+        Edit::Request(if number % 2 == 0 { Owner::SHARED } else { Owner::user("ann") }, pin)
+    };
+    for raft in [Some(founded_by(1)), None] {
+        let cluster = Cluster::of(1, &Setup { raft, ..setup(-1, -1) });
+        let consensus = cluster.peers[0].consensus();
+        cluster.ask(0, |_| async move { consensus.log_edits((0..PINS).map(request).collect()).await }).expect("logged");
+        cluster.run(5);
+        let consensus = cluster.peers[0].consensus();
+        let entry = |number| StateEntry::from(consensus.state().requests(&numbered_cid(number)).expect("read"));
+        let mut before = Vec::from_iter((0..PINS).map(entry));
+        before.sort_by_key(|entry| entry.cid().expect("a pin").sort_key());
+
+        let [first, rest] = cluster.ask(0, |c| async move {
+            let mut pages = c.export();
+            let first = pages.try_next().await.expect("read").expect("a page");
+            let edits = (0..PINS).flat_map(|number| [Edit::Unpin(numbered_cid(number)), request(number + PINS)]);
+            consensus.log_edits(edits.collect()).await.expect("logged");
+            consensus.wait_for_sync().await.expect("applied");
+            [first, pages.try_concat().await.expect("read")]
+        });
+
+        assert!(!rest.is_empty() && [first, rest].concat() == before);
+    }
+}
