@@ -167,7 +167,8 @@ fn loss(gone: &DrainProgress) -> Option<String> {
 
 /// Prints the [loss]. On a terminal, asks for confirmation.
 fn confirm(peer: &str, loss: Option<&str>, force: bool) -> Result<bool, Failure> {
-    let loss_text = cluster_cli::terminal::harmless(loss.unwrap_or("every pin that it holds has another copy"));
+    let loss_text =
+        cluster_cli::terminal::harmless(loss.unwrap_or("every pin that it is known to hold has another copy"));
     eprintln!("{peer} does not answer: {loss_text}");
     if force || loss.is_none() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
