@@ -356,6 +356,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_panic_stops_the_peer_with_an_error_and_keeps_its_pins() {
+        let _alone = crate::run::SIGNALS_IN_USE.lock().await;
         let temporary = tempfile::tempdir().expect("a folder");
         let folder = Folder::new(temporary.path());
         let identity = Identity::generate().expect("an identity");

@@ -172,6 +172,10 @@ impl Signals {
     }
 }
 
+/// A signal reaches all tests of the process. Those that send one or wait for one hold this.
+#[cfg(test)]
+pub(crate) static SIGNALS_IN_USE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,6 +184,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_signal_ends_a_start_that_hangs() {
+        let _alone = SIGNALS_IN_USE.lock().await;
         let mut signals = Signals::new().expect("handled");
         assert_eq!(unless_stopped(ready("started"), &mut signals).await, Some("started"));
 
