@@ -5,6 +5,7 @@
 //! parts ("runs"), which are written to a temporary file one after the other, and merged when they are read back. If
 //! all pins fit into one run, they keep their own order: the DAG is then the same as after an import by the reference.
 
+pub(crate) mod overrides;
 pub(crate) mod reader;
 
 use self::reader::PinReader;

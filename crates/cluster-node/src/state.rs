@@ -4,6 +4,7 @@ use crate::config::Configuration;
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
 use crate::import::Checked;
+pub use crate::import::overrides::Overrides;
 use crate::ports::{SystemClock, SystemEntropy};
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
@@ -19,7 +20,7 @@ use cluster_peer::{first_pinset, former};
 use cluster_raft::offline::Pinset;
 use cluster_types::account::HAS_USERS;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
-use cluster_types::{PeerId, Pin, StateEntry, Timestamp, peer_id};
+use cluster_types::{PeerId, Pin, StateEntry, Timestamp};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::ops::Bound;
@@ -67,52 +68,6 @@ pub enum OfflineError {
         /// What is wrong.
         reason: String,
     },
-}
-
-/// Values that replace those of the imported pins.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Overrides {
-    min: Option<i32>,
-    max: Option<i32>,
-    allocations: Option<Vec<PeerId>>,
-}
-
-impl Overrides {
-    /// Replication factors above zero and valid peer IDs replace the values of the import. All others are ignored, as
-    /// in the reference.
-    #[must_use]
-    pub fn new(min: i32, max: i32, allocations: &[String]) -> Self {
-        let peers: Vec<PeerId> = allocations.iter().filter_map(|text| peer_id::parse(text).ok()).collect();
-        Self {
-            min: (min > 0).then_some(min),
-            max: (max > 0).then_some(max),
-            allocations: (!peers.is_empty()).then_some(peers),
-        }
-    }
-
-    pub(crate) fn apply(&self, entry: &mut StateEntry) {
-        let allocations = match entry {
-            StateEntry::Pin(pin) => {
-                self.set_factors(pin);
-                &mut pin.allocations
-            }
-            StateEntry::Requests(requests) => {
-                requests.by_owner.values_mut().for_each(|pin| self.set_factors(pin));
-                &mut requests.allocations
-            }
-            StateEntry::Record(..) => return,
-        };
-        self.allocations.iter().for_each(|peers| allocations.clone_from(peers));
-    }
-
-    fn set_factors(&self, pin: &mut Pin) {
-        if let Some(min) = self.min {
-            pin.options.replication_factor_min = min;
-        }
-        if let Some(max) = self.max {
-            pin.options.replication_factor_max = max;
-        }
-    }
 }
 
 /// The state of a peer that is not running. The caller must hold the folder's lock while it is open.

@@ -1,0 +1,81 @@
+//! The options of an import that replace the copies of all its pins.
+
+use cluster_core::pinset::check_factors;
+use cluster_types::{PeerId, Pin, StateEntry, peer_id};
+
+/// Values that replace those of the imported pins.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Overrides {
+    min: Option<i32>,
+    max: Option<i32>,
+    allocations: Option<Vec<PeerId>>,
+}
+
+impl Overrides {
+    /// Replication factors above zero and valid peer IDs replace the values of the import. All others are ignored, as
+    /// in the reference.
+    #[must_use]
+    pub fn new(min: i32, max: i32, allocations: &[String]) -> Self {
+        let peers: Vec<PeerId> = allocations.iter().filter_map(|text| peer_id::parse(text).ok()).collect();
+        Self {
+            min: (min > 0).then_some(min),
+            max: (max > 0).then_some(max),
+            allocations: (!peers.is_empty()).then_some(peers),
+        }
+    }
+
+    pub(crate) fn apply(&self, entry: &mut StateEntry) {
+        let allocations = match entry {
+            StateEntry::Pin(pin) => {
+                self.set_factors(pin);
+                &mut pin.allocations
+            }
+            StateEntry::Requests(requests) => {
+                requests.by_owner.values_mut().for_each(|pin| self.set_factors(pin));
+                &mut requests.allocations
+            }
+            StateEntry::Record(..) => return,
+        };
+        self.allocations.iter().for_each(|peers| allocations.clone_from(peers));
+    }
+
+    /// If the two factors do not fit together, both become the given minimum, or else the given maximum.
+    fn set_factors(&self, pin: &mut Pin) {
+        let Some(given) = self.min.or(self.max) else { return };
+        let options = &mut pin.options;
+        let min = self.min.unwrap_or(options.replication_factor_min);
+        let max = self.max.unwrap_or(options.replication_factor_max);
+        let fits = check_factors(min, max).is_ok();
+        options.replication_factor_min = if fits { min } else { given };
+        options.replication_factor_max = if fits { max } else { given };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::{Cid, PinOptions};
+
+    fn imported(stored: (i32, i32), given: (i32, i32)) -> (i32, i32) {
+        let options =
+            PinOptions { replication_factor_min: stored.0, replication_factor_max: stored.1, ..PinOptions::default() };
+        let mut entry = StateEntry::Pin(Pin::new(Cid(Default::default()), options));
+        Overrides::new(given.0, given.1, &[]).apply(&mut entry);
+        let pin = entry.into_pin().expect("a pin");
+        (pin.options.replication_factor_min, pin.options.replication_factor_max)
+    }
+
+    #[test]
+    fn the_factors_of_an_imported_pin_fit_together() {
+        for (stored, given, expected) in [
+            ((-1, -1), (2, 0), (2, 2)),
+            ((-1, -1), (0, 2), (2, 2)),
+            ((1, 1), (2, 0), (2, 2)),
+            ((1, 3), (2, 0), (2, 3)),
+            ((3, 3), (0, 2), (2, 2)),
+            ((1, 1), (3, 2), (3, 3)),
+        ] {
+            assert_eq!(imported(stored, given), expected, "{stored:?}, {given:?}");
+        }
+    }
+}
