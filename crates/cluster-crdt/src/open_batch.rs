@@ -2,6 +2,8 @@
 //! a row of its own, which is removed in the write that merges it into the pinset.
 
 use cluster_core::crdt::keys::PREFIX_PROMISED;
+use cluster_core::crdt::set::Row;
+use cluster_core::pinset::requests;
 use cluster_types::access::Actor;
 use cluster_types::protobuf::{Reader, Value};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
@@ -28,6 +30,7 @@ impl OpenBatch {
             this.edits.extend(decode(key, row));
             ControlFlow::Continue(())
         })?;
+        this.edits = this.edits.into_iter().map(|edit| with_later_request(store, edit)).collect::<Result<_, _>>()?;
         Ok(this)
     }
 
@@ -35,6 +38,21 @@ impl OpenBatch {
     pub(crate) fn remove(&self, batch: &mut Batch) {
         self.keys.iter().for_each(|key| batch.delete(Table::CrdtMeta, key.clone()));
     }
+}
+
+/// The rows do not say what their peer had seen. A request with a later time has come from another peer meanwhile, so the
+/// two combine as in any conflict. An unpin has no time.
+fn with_later_request(store: &dyn Datastore, edit: Edit) -> Result<Edit, StoreError> {
+    let (actor, mut edit) = edit.split();
+    if let Edit::Request(owner, pin) = &mut edit
+        && let Some(row) = store.get(Table::CrdtPins, &pin.cid.sort_key())?
+        && let Some(mut later) = Row::requests_in(&row, pin.cid).unwrap_or_default().of(owner)
+        && later.timestamp > pin.timestamp
+    {
+        requests::raise(&mut later, pin);
+        *pin = later;
+    }
+    Ok(edit.by(actor))
 }
 
 pub(crate) fn decode(key: &[u8], row: &[u8]) -> Option<Edit> {

@@ -8,7 +8,7 @@ use cluster_datastore::MemoryStore;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_testkit::ManualClock;
 use cluster_types::store::{Batch, Table};
-use cluster_types::{Edit, Owner, PeerId, Pin};
+use cluster_types::{Edit, Owner, PeerId, Pin, Timestamp};
 
 fn writer(store: &Arc<dyn Datastore>) -> (Writer, mpsc::Sender<Order>, mpsc::UnboundedReceiver<Want>) {
     let (queue, orders) = mpsc::channel(16);
@@ -198,6 +198,28 @@ fn the_open_batch_of_an_earlier_build_is_merged_once_at_the_start() {
 
     started.turn(Some(order(Edit::Unpin(second)).0));
     assert_eq!(pinned(&writer(&store).0), []);
+}
+
+#[test]
+fn a_request_in_an_open_batch_shortens_only_the_life_of_an_earlier_one() {
+    let cid = delta::cid_of(b"1");
+    let made_at = |secs| Pin { timestamp: Timestamp::from_unix(secs, 0), ..Pin::new(cid, Default::default()) };
+    let expires = |stored_at| {
+        let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
+        writer(&store).0.turn(Some(order(Edit::Request(Owner::SHARED, made_at(stored_at))).0));
+        let mut batched = made_at(20);
+        batched.options.expire_at = Timestamp::from_unix(100, 0);
+        let mut batch = Batch::new();
+        batch.put(
+            Table::CrdtMeta,
+            [PREFIX_PROMISED, &[0; 8], &cid.to_bytes()].concat(),
+            [vec![1], batched.to_proto()].concat(),
+        );
+        store.write(batch).expect("written");
+        !writer(&store).0.state.get(&cid).expect("read").expect("pinned").options.expire_at.is_zero()
+    };
+
+    assert_eq!([10, 30].map(expires), [true, false]);
 }
 
 #[test]
