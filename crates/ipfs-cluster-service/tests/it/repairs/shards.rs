@@ -4,9 +4,11 @@ use super::Cluster;
 use super::manual::Procedure;
 use crate::crdt_cluster::until;
 use crate::embedded::{add, get};
+use crate::peer::look_again;
 use crate::tree;
 use cluster_types::{Pin, PinType};
 use std::fs;
+use std::time::{Duration, Instant};
 
 /// Adds content in shards of one leaf each, and returns its root.
 fn add_sharded(cluster: &Cluster, content: &[u8], options: &[&str]) -> String {
@@ -71,6 +73,11 @@ fn proc_sharded_content_that_is_added_again_has_only_its_new_shards_and_copies()
     add_sharded(&cluster, &content, &["--replication=1"]);
     assert_eq!(copies(&cluster), [1; 4]);
     add_sharded(&cluster, &content, &["--replication=1", "--shard-size=600000"]);
+    // The earlier shards stay for half a minute, and until the new ones are confirmed.
+    let due = Instant::now() + Duration::from_secs(30);
+    while pinset(&cluster).len() > 4 {
+        look_again(due, format_args!("the earlier shards are still pinned"));
+    }
     assert_eq!(copies(&cluster), [1; 2]);
 
     cluster.ctl(0, &["ipfs", "gc"]);
