@@ -7,7 +7,7 @@ use cluster_component::component::ShardedOrder;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
-use cluster_types::{Cid, Pin, PinType, Purpose, Requests, StateEntry};
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, StateEntry};
 use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,13 +97,24 @@ impl Job {
     }
 
     async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
-        let requests = self.requests(&pairs)?;
+        let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data {
             let error = self.sharded.get(&cid).map_or(WITHOUT_ROOT, String::as_str);
             let error =
                 if error.is_empty() { requests.and_then(|it| it.lost_with_shards()) } else { Some(error.to_owned()) };
             return error.map_or(Ok(()), Err);
+        }
+        if self.purpose == Purpose::Extend
+            && let Some(owner) = expired.first()
+        {
+            Box::pin(restore(&self.rpc, &pin, requests.unwrap_or_default(), self.purpose)).await?;
+            return Err(format!(
+                "the request of {:?} has expired in this line, and was not restored (expired requests: {}): if it was \
+                 renewed since, check that it exists",
+                owner.as_str(),
+                expired.len()
+            ));
         }
         match requests {
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
@@ -116,13 +127,14 @@ impl Job {
         }
     }
 
-    /// The requests of a line that have not expired, if it has any.
-    fn requests(&self, pairs: &Pairs) -> Result<Option<Requests>, String> {
+    /// The requests of a line that have not expired, if it has any, and the owners of the others.
+    fn requests(&self, pairs: &Pairs) -> Result<(Option<Requests>, Vec<Owner>), String> {
         let text = Some(first(pairs, REQUESTS)).filter(|text| !text.is_empty());
         let entry = text.map(serde_json::from_str).transpose().map_err(|error| format!("invalid requests: {error}"))?;
-        let Some(StateEntry::Requests(mut requests)) = entry else { return Ok(None) };
-        requests.by_owner.retain(|_, request| !request.is_expired(self.defaults.now));
-        Ok(Some(requests).filter(|requests| !requests.by_owner.is_empty()))
+        let Some(StateEntry::Requests(mut requests)) = entry else { return Ok((None, Vec::new())) };
+        let expired = requests.by_owner.extract_if(.., |_, request| request.is_expired(self.defaults.now));
+        let expired = expired.map(|(owner, _)| owner).collect();
+        Ok((Some(requests).filter(|requests| !requests.by_owner.is_empty()), expired))
     }
 
     /// The errors are those of the removal.
