@@ -5,6 +5,8 @@
 //! follow/HASH/on/PEER            a client of this peer has asked to follow the name: the origin of its version. It can
 //!                                also be stored without the peer
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
+//! follow/HASH/started/PEER       how often clients of this peer have asked to follow it. It is written with `on`, and stays
+//! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
@@ -18,7 +20,9 @@
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
-//! records and pins arrive separately, so a stop can come before the `on` that it ends.
+//! records and pins arrive separately, so a stop can come before the `on` that it ends. Records of different
+//! peers, or runs, arrive in any order too. So a peer that has a `cause` without its start does not trust its `off`. A merge
+//! copies keys in their order, which therefore has `cause` before `made`, and `started` after `off` and `on`.
 //!
 //! A name without records is followed while it has versions: those can come from an import, or from an earlier build.
 //! No version is removed for the lack of a record.
@@ -33,6 +37,7 @@ use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
 
+const CAUSE: &str = "cause/";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
 
@@ -83,7 +88,8 @@ impl Following {
     pub fn is_stopped(&self) -> bool {
         let Some(off) = self.records.get(&self.key("off")) else { return false };
         let seen = origins(off);
-        self.starts().flat_map(|(_, on)| origins(on)).all(|on| seen.iter().any(|seen| seen.is_same_or_after(&on)))
+        let has_ended = |on: Origin| seen.iter().any(|seen| seen.is_same_or_after(&on));
+        self.starts().flat_map(|(_, on)| origins(on)).all(has_ended) && !self.lacks_start()
     }
 
     /// The number of the version after these. None is used twice, because an old export can bring a version back.
@@ -157,7 +163,7 @@ impl Following {
     #[must_use]
     pub fn raised(&self, versions: &[Version], terms: Terms) -> Vec<Edit> {
         let edits = |&version: &Version| self.outdated(version, terms).map(move |key| given(key, version, terms));
-        versions.iter().flat_map(edits).collect()
+        self.with_causes(versions.iter().flat_map(edits).collect())
     }
 
     /// The edits by which a client follows the name, before it sets this version.
@@ -168,18 +174,26 @@ impl Following {
         let secs = earlier.map(|on| on.secs.saturating_add(1)).fold(version.made_secs, i64::max);
         let origin = Origin { secs, ..Origin::of(version) };
         let own = self.key(&format!("on/{}", origin.peer));
-        let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
+        let started = format!("started/{}", origin.peer);
+        let count = self.highest(&started).saturating_add(1);
+        let cause = self.key(&format!("{CAUSE}{}/{count}", origin.peer));
+        let others = self.starts().chain(self.below(CAUSE)).map(|(key, _)| key.clone());
+        let others = others.filter(|key| *key != own && *key != cause);
         let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
-        let asked = self.start_of(version);
-        let maker = version.by.map(PeerId::to_bytes);
-        [vec![Edit::Record(own, Some(origin.line().into())), Edit::Record(asked, maker)], removed].concat()
+        let written = vec![
+            Edit::Record(own, Some(origin.line().into())),
+            Edit::Record(self.key(&started), Some(count.to_string().into())),
+            Edit::Record(cause, Some(vec![1])),
+            Edit::Record(self.start_of(version), version.by.map(PeerId::to_bytes)),
+        ];
+        [written, removed].concat()
     }
 
     /// The edits by which a client stops it, at a peer that has these versions. The terms stay, for a restore.
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
-        let keys = self.starts().map(|(key, _)| key.clone()).chain([self.key("plain")]);
+        let keys = self.starts().chain(self.below(CAUSE)).map(|(key, _)| key.clone()).chain([self.key("plain")]);
         let removed = keys.map(|key| Edit::Record(key, None));
         let last = self.note_removed(seen);
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).chain(last).collect()
@@ -192,7 +206,7 @@ impl Following {
         let is_kept = |key: &str| current.iter().any(|version| key.contains(&format!("/{}/", version.cid)));
         let gone = self.records.iter().filter(|(key, made)| is_own(made) && !is_kept(key));
         let gone = gone.map(|(key, _)| Edit::Record(key.clone(), None));
-        gone.chain([self.made(new, terms)]).collect()
+        self.with_causes(gone.chain([self.made(new, terms)]).collect())
     }
 
     /// The edits after these versions were removed.
@@ -231,6 +245,20 @@ impl Following {
     #[must_use]
     pub fn made(&self, version: Version, terms: Terms) -> Edit {
         given(self.key_of(version), version, terms)
+    }
+
+    /// Whoever gets these edits then knows which starts their peer had.
+    fn with_causes(&self, edits: Vec<Edit>) -> Vec<Edit> {
+        let causes = self.below(CAUSE).map(|(key, value)| Edit::Record(key.clone(), Some(value.clone())));
+        if edits.is_empty() { edits } else { causes.chain(edits).collect() }
+    }
+
+    /// Whether a version was made because of a start that has not arrived here.
+    fn lacks_start(&self) -> bool {
+        let prefix = self.key(CAUSE);
+        let mut causes = self.records.keys().filter_map(|key| key.strip_prefix(&prefix)?.split_once('/'));
+        causes
+            .any(|(peer, count)| count.parse().is_ok_and(|count: u64| count > self.highest(&format!("started/{peer}"))))
     }
 
     /// Peers that start at the same time have a record each: a stop can have seen only one of them.
@@ -353,6 +381,38 @@ mod tests {
 
         let time = following.next_time(&[version(1, 200)], Timestamp::from_unix(100, 0));
         assert_eq!((following.next_number(&[version(1, 200)]), time.unix_secs()), (5, 700));
+    }
+
+    fn apply(following: &mut Following, edits: &[Edit]) {
+        for edit in edits {
+            match edit.clone() {
+                Edit::Record(key, Some(value)) => following.records.insert(key, value),
+                Edit::Record(key, None) => following.records.remove(&key),
+                other => panic!("{other:?} is no record"),
+            };
+        }
+    }
+
+    #[test]
+    fn a_stop_ends_late_versions_but_not_those_of_a_start_that_is_on_its_way() {
+        let terms = Terms::of(&Pin::new(version(1, 0).cid, Default::default()), &Followed::default());
+        let mut maker = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        let first_start = maker.start(version(1, 100));
+        apply(&mut maker, &first_start);
+        let late = maker.make(version(2, 110), terms, &[]);
+        let stop = maker.stop(&[version(1, 100)]);
+        apply(&mut maker, &stop);
+        let mut behind = maker.clone();
+        let second_start = maker.start(version(3, 120));
+        apply(&mut maker, &second_start);
+
+        apply(&mut behind, &late);
+        assert!(behind.is_stopped());
+        apply(&mut behind, &maker.make(version(4, 130), terms, &[]));
+        assert!(!behind.is_stopped());
+        let stop = behind.stop(&[version(4, 130)]);
+        apply(&mut behind, &stop);
+        assert!(behind.is_stopped(), "a client can stop it, even if that start never arrives");
     }
 
     #[test]
