@@ -158,15 +158,17 @@ impl Offline {
     /// Writes every pin as a line of JSON, in the listing order. Returns how many there are.
     ///
     /// # Errors
-    /// When the store cannot be read, or the output cannot be written.
+    /// When the store cannot be read, or the output cannot be written. A damaged pin fails after all others.
     pub fn export(&self, out: &mut impl Write) -> Result<u64, OfflineError> {
         let (mut count, mut line) = (0, Vec::new());
-        for entry in self.pinset()?.entries() {
+        let pinset = self.pinset()?;
+        for entry in pinset.entries() {
             line.clear();
             entry?.write_line(&mut line);
             out.write_all(&line)?;
             count += 1;
         }
+        pinset.check_listed(count)?;
         Ok(count)
     }
 
@@ -484,6 +486,24 @@ mod tests {
         let refused = import("").expect_err("nothing is left");
         assert!(matches!(refused, OfflineError::Empty), "{refused}");
         assert!(has_statuses(&state), "nothing was changed");
+    }
+
+    #[test]
+    fn an_export_has_all_readable_pins_and_fails_with_a_damaged_one() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let open = || Offline::open(&Configuration::new(), &Folder::new(temp.path())).expect("opened");
+        let mut pins = &br#"{"cid":"bafkqaaa"} {"cid":"bafkqaalb"}"#[..];
+        open().import(&mut pins, &Overrides::default(), &BTreeSet::new(), &mut |_, _| {}).expect("imported");
+        let state = open();
+        let mut batch = Batch::new();
+        batch.put(Table::CrdtPins, "bafkqaaa".parse::<cluster_types::Cid>().expect("a CID").sort_key(), vec![0xff]);
+        state.store.write(batch).expect("written");
+
+        let mut out = Vec::new();
+        let error = state.export(&mut out).expect_err("a pin is missing");
+
+        assert!(error.to_string().contains("bafkqaaa is damaged"), "{error}");
+        assert!(String::from_utf8_lossy(&out).contains("bafkqaalb"));
     }
 
     #[test]

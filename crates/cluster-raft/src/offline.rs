@@ -14,6 +14,7 @@ use openraft::CommittedLeaderId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufWriter, Write};
+use std::ops::ControlFlow;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -160,6 +161,17 @@ impl Pinset {
                 }
             }
         })
+    }
+
+    /// Checks that a list with so many [entries](Self::entries) has left out no damaged pin.
+    ///
+    /// # Errors
+    /// That of the first such pin, or when the state cannot be read.
+    pub fn check_listed(&self, count: u64) -> Result<(), StateError> {
+        if self.later.is_empty() && self.state.len()? == count {
+            return Ok(());
+        }
+        self.state.visit_snapshot(&mut |_| ControlFlow::Continue(())).map(drop)
     }
 
     /// Whether there are no pins.

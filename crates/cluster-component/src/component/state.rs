@@ -40,7 +40,7 @@ pub trait StateRead: Send + Sync + 'static {
     /// whether this state can do that; by default it cannot.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the store cannot be read. [`StateError::Damaged`] comes after all other pins were visited.
     fn visit_snapshot(&self, _visit: &mut dyn FnMut(Requests) -> ControlFlow<()>) -> Result<bool, StateError> {
         Ok(false)
     }

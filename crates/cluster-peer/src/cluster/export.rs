@@ -25,6 +25,8 @@ static SNAPSHOTS: Semaphore = Semaphore::const_new(4);
 /// The stored form of each entry, after its length.
 struct Snapshot {
     entries: BufReader<SpooledTempFile>,
+    /// The error of a pin that is left out. It follows the others.
+    damaged: Option<StateError>,
     _permit: SemaphorePermit<'static>,
 }
 
@@ -44,6 +46,8 @@ impl MainCluster {
         let pages = self.list_entries();
         let end = async move {
             if blocking(|| self.state.digest())? == before {
+                // A list leaves damaged pins out.
+                blocking(|| self.state.visit_snapshot(&mut |_| ControlFlow::Continue(())))?;
                 return Ok(Vec::new());
             }
             Err(failure(format!(
@@ -68,15 +72,24 @@ impl Snapshot {
         });
         written?;
         file.rewind()?;
-        let snapshot = Self { entries: BufReader::new(file.into_inner()?), _permit: permit };
-        Ok(has_snapshots.map_err(io::Error::other)?.then_some(snapshot))
+        let damaged = match has_snapshots {
+            Ok(false) => return Ok(None),
+            Ok(true) => None,
+            Err(error @ StateError::Damaged { .. }) => Some(error),
+            Err(error) => return Err(io::Error::other(error)),
+        };
+        Ok(Some(Self { entries: BufReader::new(file.into_inner()?), damaged, _permit: permit }))
     }
 
-    fn pages(self) -> PageStream<StateEntry, ClusterError> {
+    fn pages(mut self) -> PageStream<StateEntry, ClusterError> {
+        let end = stream::iter(self.damaged.take().map(|error| Err(error.into())));
         let pages = stream::try_unfold(self, |mut this| {
             ready(blocking(|| this.next_page()).map(|page| (!page.is_empty()).then_some((page, this))))
         });
-        pages.map_err(|error| failure(format!("cannot read the temporary copy of the pinset: {error}"))).boxed()
+        pages
+            .map_err(|error| failure(format!("cannot read the temporary copy of the pinset: {error}")))
+            .chain(end)
+            .boxed()
     }
 
     fn next_page(&mut self) -> io::Result<Vec<StateEntry>> {

@@ -358,8 +358,7 @@ impl StateRead for DsState {
 
     fn visit_snapshot(&self, visit: &mut dyn FnMut(Requests) -> ControlFlow<()>) -> Result<bool, StateError> {
         let read = |key: &[u8], row: &[u8]| Some(cid_of(key).and_then(|cid| requests(cid, row)));
-        listing::scan(&*self.store, Table::Pins, Bound::Included(PINS), read, |requests, _| visit(requests))
-            .map(|()| true)
+        listing::snapshot(&*self.store, Table::Pins, Bound::Included(PINS), read, visit).map(|()| true)
     }
 
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {

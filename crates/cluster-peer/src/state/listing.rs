@@ -34,22 +34,38 @@ pub(super) fn page<T>(
     Ok(pins)
 }
 
-/// Visits the pins that a table has at one moment, each with the size of its row. `pin` is as for a [page].
-pub(super) fn scan<T>(
+/// Visits the pins that a table has at one moment. If one is damaged, this fails after it has visited the others.
+pub(super) fn snapshot<T>(
+    store: &dyn Datastore,
+    table: Table,
+    from: Bound<&[u8]>,
+    pin: impl Fn(&[u8], &[u8]) -> Option<Result<T, StateError>>,
+    mut visit: impl FnMut(T) -> ControlFlow<()>,
+) -> Result<(), StateError> {
+    scan(store, table, from, pin, |pin, _| visit(pin))?.map_or(Ok(()), Err)
+}
+
+/// Visits each pin with the size of its row. Returns the error of the first damaged one.
+fn scan<T>(
     store: &dyn Datastore,
     table: Table,
     from: Bound<&[u8]>,
     pin: impl Fn(&[u8], &[u8]) -> Option<Result<T, StateError>>,
     mut visit: impl FnMut(T, usize) -> ControlFlow<()>,
-) -> Result<(), StateError> {
-    Ok(store.scan(table, from, Bound::Unbounded, &mut |key, row| {
+) -> Result<Option<StateError>, StateError> {
+    let mut damaged = None;
+    store.scan(table, from, Bound::Unbounded, &mut |key, row| {
         match pin(key, row) {
             Some(Ok(pin)) => return visit(pin, row.len()),
-            Some(Err(error)) => tracing::warn!(%error, "skipping an unreadable pin in the list"),
+            Some(Err(error)) => {
+                tracing::warn!(%error, "skipping an unreadable pin in the list");
+                damaged.get_or_insert(error);
+            }
             None => {}
         }
         ControlFlow::Continue(())
-    })?)
+    })?;
+    Ok(damaged)
 }
 
 /// All pins in the listing order.

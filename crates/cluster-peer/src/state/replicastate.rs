@@ -89,8 +89,7 @@ impl StateRead for ReplicaState {
 
     fn visit_snapshot(&self, visit: &mut dyn FnMut(Requests) -> ControlFlow<()>) -> Result<bool, StateError> {
         let read = |key: &[u8], row: &[u8]| read_row(key, row, requests_in);
-        listing::scan(&*self.store, Table::CrdtPins, Bound::Unbounded, read, |requests, _| visit(requests))
-            .map(|()| true)
+        listing::snapshot(&*self.store, Table::CrdtPins, Bound::Unbounded, read, visit).map(|()| true)
     }
 
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {

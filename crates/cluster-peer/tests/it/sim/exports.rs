@@ -1,12 +1,13 @@
-//! Exports of a pinset that changes meanwhile.
+//! Exports of a pinset that changes meanwhile, or has a damaged pin.
 
 use super::cluster::{Cluster, copies};
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::Pins as _;
 use cluster_testkit::chance::numbered_cid;
+use cluster_types::store::{Batch, Table};
 use cluster_types::{Edit, Owner, Pin, StateEntry};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 
 const PINS: u64 = 40;
 
@@ -39,4 +40,22 @@ fn an_export_has_the_pins_of_one_moment_while_they_are_replaced() {
 
         assert!(!rest.is_empty() && [first, rest].concat() == before);
     }
+}
+
+#[test]
+fn an_export_ends_with_the_error_of_a_damaged_pin() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    for number in 0..3 {
+        cluster
+            .ask(0, move |c| async move { c.pin(Pin::new(numbered_cid(number), copies(-1))).await })
+            .expect("pinned");
+    }
+    let mut batch = Batch::new();
+    batch.put(Table::CrdtPins, numbered_cid(1).sort_key(), vec![0xff]);
+    cluster.peers[0].consensus().state().store().expect("a store").write(batch).expect("written");
+
+    let pages: Vec<_> = cluster.ask(0, |c| c.export().collect());
+
+    let [Ok(others), Err(error)] = &pages[..] else { panic!("{pages:?}") };
+    assert!(others.len() == 2 && error.to_string().contains(&numbered_cid(1).to_string()), "{pages:?}");
 }
