@@ -9,9 +9,11 @@ pub(crate) mod overrides;
 pub(crate) mod reader;
 
 use self::reader::PinReader;
+use crate::ports::SystemClock;
 use crate::state::{OfflineError, Overrides};
+use cluster_component::ports::Clock;
 use cluster_types::cid::CidError;
-use cluster_types::{Cid, StateEntry};
+use cluster_types::{Cid, Pin, StateEntry, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
@@ -41,6 +43,38 @@ pub(crate) struct Checked {
     pub(crate) records: Vec<StateEntry>,
 }
 
+/// The pins with a request whose expiry has passed. It can have been renewed since the export.
+#[derive(Default)]
+struct Expired {
+    pins: u64,
+    example: Option<Cid>,
+}
+
+impl Expired {
+    fn note(&mut self, entry: &StateEntry, now: Timestamp) {
+        let has_ended = |pin: &Pin| !pin.kind.is_part() && pin.is_expired(now);
+        let counts = match entry {
+            StateEntry::Pin(pin) => has_ended(pin),
+            StateEntry::Requests(requests) => requests.by_owner.values().any(has_ended),
+            StateEntry::Record(..) => false,
+        };
+        if counts {
+            self.pins += 1;
+            self.example = self.example.or(entry.cid());
+        }
+    }
+
+    fn warn(&self) {
+        let Some(example) = self.example else { return };
+        tracing::warn!(
+            pins = self.pins,
+            %example,
+            "the import has expired requests, which the peer removes after its start: if they were renewed since the \
+             export, restore them with `ipfs-cluster-ctl pin restore` before the next garbage collection"
+        );
+    }
+}
+
 impl Checked {
     /// Reads all pins of the input. Another thread sorts and writes them meanwhile.
     pub(crate) fn read(input: &mut dyn Read, overrides: &Overrides) -> Result<Self, OfflineError> {
@@ -49,17 +83,21 @@ impl Checked {
             let (read, pins) = mpsc::sync_channel(PARTS_AHEAD);
             let writing = scope.spawn(move || write_runs(pins, overrides));
             let (mut more, mut records) = (true, Vec::new());
+            let now = SystemClock::new().now().wall;
+            let mut expired = Expired::default();
             while more {
                 let mut part = Vec::new();
                 more = values.next_pins(&mut |entry| match entry {
                     StateEntry::Record(..) => records.push(entry),
                     pin => part.push(pin),
                 })?;
+                part.iter().for_each(|entry| expired.note(entry, now));
                 if read.send(part).is_err() {
                     break; // It could not be written. The result says why.
                 }
             }
             drop(read);
+            expired.warn();
             let written = writing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             written.map(|(file, ends)| Self { file, ends, count: values.pins(), records })
         })

@@ -72,16 +72,17 @@ fn proc_a_dry_run_answers_as_the_removal_and_changes_nothing() {
 }
 
 #[test]
-fn proc_an_extension_reports_the_expired_requests_of_a_line_and_restores_only_the_others() {
+fn proc_a_list_reports_the_expired_requests_of_a_line_and_restores_only_the_others() {
     use serde_json::json;
     let home = tempfile::tempdir().unwrap();
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let request = |owner: &str, year: u32| json!({"owner": owner, "pin": {"cid": cid(1), "type": "pin", "expire_at": format!("{year}-01-01T00:00:00Z")}});
     let expired = request("upload:ann", 2020);
-    for requests in [json!([expired, request("upload:bob", 2131)]), json!([expired])] {
+    let both = json!([expired, request("upload:bob", 2131)]);
+    for (requests, extend) in [(&both, false), (&both, true), (&json!([expired]), true)] {
         let line = json!({"cid": cid(1), "requests": requests}).to_string();
 
-        let result = ask(&peer, "POST /pins?extend=true", &line).1;
+        let result = ask(&peer, &format!("POST /pins?extend={extend}"), &line).1;
 
         assert!(result.contains("upload:ann") && result.contains("has expired"), "{result}");
         let pin: Value = serde_json::from_str(&ask(&peer, "GET /allocations?requests=true", "").1).unwrap();

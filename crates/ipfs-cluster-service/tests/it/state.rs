@@ -37,6 +37,19 @@ fn proc_an_export_of_the_reference_round_trips() {
 }
 
 #[test]
+fn proc_an_import_warns_of_expired_requests() {
+    let home = tempfile::tempdir().expect("home");
+    init(home.path(), &FakeKubo::start());
+    let warns = |year: u32| {
+        let output = import(home.path(), &format!(r#"{{"cid":"bafkqaaa","expire_at":"{year}-01-01T00:00:00Z"}}"#));
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("expired requests")
+    };
+
+    assert_eq!([2020, 2131].map(warns), [true, false]);
+}
+
+#[test]
 fn proc_an_invalid_import_changes_nothing() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());

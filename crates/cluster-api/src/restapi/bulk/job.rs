@@ -99,22 +99,22 @@ impl Job {
     async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
+        self.set(pin, requests).await?;
+        let Some(owner) = expired.first() else { return Ok(()) };
+        Err(format!(
+            "the request of {:?} has expired in this line, and was not restored (expired requests: {}): if it was \
+             renewed since, check that it exists",
+            owner.as_str(),
+            expired.len()
+        ))
+    }
+
+    async fn set(&self, pin: Pin, requests: Option<Requests>) -> Result<(), String> {
         if pin.kind != PinType::Data {
-            let error = self.sharded.get(&cid).map_or(WITHOUT_ROOT, String::as_str);
+            let error = self.sharded.get(&pin.cid).map_or(WITHOUT_ROOT, String::as_str);
             let error =
                 if error.is_empty() { requests.and_then(|it| it.lost_with_shards()) } else { Some(error.to_owned()) };
             return error.map_or(Ok(()), Err);
-        }
-        if self.purpose == Purpose::Extend
-            && let Some(owner) = expired.first()
-        {
-            Box::pin(restore(&self.rpc, &pin, requests.unwrap_or_default(), self.purpose)).await?;
-            return Err(format!(
-                "the request of {:?} has expired in this line, and was not restored (expired requests: {}): if it was \
-                 renewed since, check that it exists",
-                owner.as_str(),
-                expired.len()
-            ));
         }
         match requests {
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
@@ -132,9 +132,15 @@ impl Job {
         let text = Some(first(pairs, REQUESTS)).filter(|text| !text.is_empty());
         let entry = text.map(serde_json::from_str).transpose().map_err(|error| format!("invalid requests: {error}"))?;
         let Some(StateEntry::Requests(mut requests)) = entry else { return Ok((None, Vec::new())) };
-        let expired = requests.by_owner.extract_if(.., |_, request| request.is_expired(self.defaults.now));
-        let expired = expired.map(|(owner, _)| owner).collect();
-        Ok((Some(requests).filter(|requests| !requests.by_owner.is_empty()), expired))
+        // The parts of sharded content live as long as their root.
+        let has_ended = |request: &Pin| request.kind == PinType::Data && request.is_expired(self.defaults.now);
+        let expired = requests.by_owner.extract_if(.., |_, request| has_ended(request));
+        let expired = Vec::from_iter(expired.map(|(owner, _)| owner));
+        // Without a request, the options of the line count. They have expired too, unless the user has changed them.
+        if requests.by_owner.is_empty() && (expired.is_empty() || self.purpose != Purpose::Extend) {
+            return Ok((None, Vec::new()));
+        }
+        Ok((Some(requests), expired))
     }
 
     /// The errors are those of the removal.
