@@ -50,6 +50,12 @@ fn with_later_request(store: &dyn Datastore, edit: Edit) -> Result<Edit, StoreEr
         && later.timestamp > pin.timestamp
     {
         requests::raise(&mut later, pin);
+        if later.is_everywhere() {
+            later.allocations.clear();
+        } else if later.allocations.len() < pin.allocations.len() {
+            let further = pin.allocations.iter().filter(|peer| !later.allocations.contains(peer)).copied();
+            later.allocations.extend(Vec::from_iter(further.take(pin.allocations.len() - later.allocations.len())));
+        }
         *pin = later;
     }
     Ok(edit.by(actor))

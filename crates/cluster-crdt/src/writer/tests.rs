@@ -200,26 +200,42 @@ fn the_open_batch_of_an_earlier_build_is_merged_once_at_the_start() {
     assert_eq!(pinned(&writer(&store).0), []);
 }
 
+fn made_at(secs: i64) -> Pin {
+    Pin { timestamp: Timestamp::from_unix(secs, 0), ..Pin::new(delta::cid_of(b"1"), Default::default()) }
+}
+
+fn after_open_batch(stored: Pin, batched: &Pin) -> Pin {
+    let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
+    writer(&store).0.turn(Some(order(Edit::Request(Owner::SHARED, stored)).0));
+    let mut batch = Batch::new();
+    let key = [PREFIX_PROMISED, &[0; 8], &batched.cid.to_bytes()].concat();
+    batch.put(Table::CrdtMeta, key, [vec![1], batched.to_proto()].concat());
+    store.write(batch).expect("written");
+    writer(&store).0.state.get(&batched.cid).expect("read").expect("pinned")
+}
+
 #[test]
 fn a_request_in_an_open_batch_shortens_only_the_life_of_an_earlier_one() {
-    let cid = delta::cid_of(b"1");
-    let made_at = |secs| Pin { timestamp: Timestamp::from_unix(secs, 0), ..Pin::new(cid, Default::default()) };
-    let expires = |stored_at| {
-        let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        writer(&store).0.turn(Some(order(Edit::Request(Owner::SHARED, made_at(stored_at))).0));
-        let mut batched = made_at(20);
-        batched.options.expire_at = Timestamp::from_unix(100, 0);
-        let mut batch = Batch::new();
-        batch.put(
-            Table::CrdtMeta,
-            [PREFIX_PROMISED, &[0; 8], &cid.to_bytes()].concat(),
-            [vec![1], batched.to_proto()].concat(),
-        );
-        store.write(batch).expect("written");
-        !writer(&store).0.state.get(&cid).expect("read").expect("pinned").options.expire_at.is_zero()
-    };
+    let mut batched = made_at(20);
+    batched.options.expire_at = Timestamp::from_unix(100, 0);
+    let expires = |stored_at| !after_open_batch(made_at(stored_at), &batched).options.expire_at.is_zero();
 
     assert_eq!([10, 30].map(expires), [true, false]);
+}
+
+#[test]
+fn a_request_in_an_open_batch_gives_a_later_one_the_peers_for_its_copies() {
+    let [holder, second, third] = [(); 3].map(|()| cluster_types::PeerId::random());
+    let with = |secs, copies, allocations| {
+        let mut pin = Pin { allocations, ..made_at(secs) };
+        pin.options.replication_factor_min = copies;
+        pin.options.replication_factor_max = copies;
+        pin
+    };
+    let peers = |batched| after_open_batch(with(30, 1, vec![holder]), &batched).allocations;
+
+    assert_eq!(peers(with(20, 2, vec![second, third])), [holder, second]);
+    assert_eq!(peers(with(20, -1, Vec::new())), []);
 }
 
 #[test]
