@@ -3,6 +3,7 @@
 
 use cluster_component::component::StateRead;
 use cluster_component::errors::ClusterError;
+use cluster_component::tasks::lock_blocking;
 use cluster_core::pinset::follow;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Pin};
@@ -56,23 +57,23 @@ impl FollowedNames {
 
     /// A name that this peer cannot follow, with the reason.
     pub(crate) fn failing(&self) -> Option<(String, String)> {
-        self.names.lock().iter().find_map(|(path, name)| Some((path.clone(), name.error.clone()?)))
+        lock_blocking(&self.names).iter().find_map(|(path, name)| Some((path.clone(), name.error.clone()?)))
     }
 
     /// Remembers the names of which a pin is a version.
     pub(crate) fn note(&self, pin: &Pin) {
         for (path, _) in Followed::all(&pin.options) {
-            self.names.lock().entry(path.to_owned()).or_default().cids.insert(pin.cid);
+            lock_blocking(&self.names).entry(path.to_owned()).or_default().cids.insert(pin.cid);
         }
     }
 
     pub(crate) fn paths(&self) -> Vec<String> {
-        self.names.lock().keys().cloned().collect()
+        lock_blocking(&self.names).keys().cloned().collect()
     }
 
     /// Records how the last attempt to follow a name has ended.
     pub(crate) fn set_error(&self, path: &str, error: Option<String>) {
-        if let Some(name) = self.names.lock().get_mut(path) {
+        if let Some(name) = lock_blocking(&self.names).get_mut(path) {
             if let (Some(error), None) = (&error, &name.error) {
                 tracing::warn!(path, error, "cannot follow a name; its pins stay as they are");
             }
@@ -82,7 +83,7 @@ impl FollowedNames {
 
     /// The pinned versions of a name, the latest first. Forgets the others.
     pub(crate) fn versions(&self, path: &str) -> Result<Vec<(Pin, Followed)>, ClusterError> {
-        let mut names = self.names.lock();
+        let mut names = lock_blocking(&self.names);
         let Some(name) = names.get_mut(path) else { return Ok(Vec::new()) };
         let mut versions = Vec::new();
         for cid in &name.cids {

@@ -9,7 +9,6 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{
     Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, RpcErrorKind, Target, UnaryMethod,
 };
-use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::Reach;
 use cluster_types::copies::PeerCopy;
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, PinInfoShort, PinType, Timestamp, TrackerStatus};
@@ -42,7 +41,7 @@ impl MainCluster {
     pub(super) async fn do_all_answer(&self) -> Result<bool, ClusterError> {
         let facts = self.roster.facts_of_present().await?;
         let mut members = self.roster.voters().await?;
-        members.extend(blocking(|| self.state.placements())?.into_keys().flat_map(|placement| placement.peers));
+        members.extend(self.roster.allocated()?);
         members.retain(|peer| !self.parts.consensus.has_left(peer));
         let is_up = |peer| facts.of(peer).reach == Reach::Up && !self.parts.rpc.is_silent(peer);
         Ok(members.iter().all(is_up) && self.census.answering(members.clone()).await == members)
@@ -192,8 +191,7 @@ impl MainCluster {
         if !TrackerStatus::CLUSTER_ERROR.matches(filter) || self.config.follower_mode {
             return Ok(Vec::new());
         }
-        let placements = self.state.placements()?.into_keys();
-        let mut absent: BTreeSet<PeerId> = placements.flat_map(|placement| placement.peers).collect();
+        let mut absent = self.roster.allocated()?;
         absent.retain(|peer| !asked.contains(peer));
         Ok(absent.into_iter().map(|peer| (peer, self.held_by_missing(peer))).collect())
     }

@@ -5,7 +5,6 @@ use crate::placement::is_unplaced;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
-use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{Whole, is_below_root};
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::{Cid, PeerId, Pin};
@@ -70,7 +69,7 @@ impl MainCluster {
     async fn plan_check_of_all(self: &Arc<Self>) -> Result<Plan, ClusterError> {
         self.check_first_pinset()?;
         let mut peers = self.all_members().await?;
-        peers.extend(blocking(|| self.state.placements())?.into_keys().flat_map(|placement| placement.peers));
+        peers.extend(self.roster.allocated()?);
         let this = Arc::clone(self);
         let unplaced = self.planner.placed(Arc::new(|at| is_unplaced(at.minimum, &at.peers))).err_into();
         let unplaced = unplaced.map_ok(move |pins| pins.iter().filter_map(|pin| this.unplaced_report(pin)).collect());

@@ -103,7 +103,7 @@ impl Planner {
     /// The facts, in which holders that send no pings but answer a call are up. Their messages may only be lost.
     pub(super) async fn probed(&self, mut facts: Facts) -> Result<Facts, ClusterError> {
         let mut silent = self.roster.missing().await?;
-        let placed: BTreeSet<PeerId> = self.state.placements()?.into_keys().flat_map(|at| at.peers).collect();
+        let placed = self.roster.allocated()?;
         silent.retain(|peer| placed.contains(peer));
         for peer in self.census.answering(silent).await {
             facts.members.entry(peer).or_default().reach = Reach::Up;

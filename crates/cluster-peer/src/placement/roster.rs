@@ -201,10 +201,15 @@ impl Roster {
         others.map(|(peer, _)| peer).chain((self.is_draining)().then_some(self.me)).collect()
     }
 
+    /// The peers that any pin is allocated to.
+    pub(crate) fn allocated(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        Ok(blocking(|| self.state.placements())?.into_keys().flat_map(|placement| placement.peers).collect())
+    }
+
     /// Peers that are not present, although they are members or have pins.
     pub(crate) async fn missing(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         let (present, mut missing) = (self.present().await?, self.voters().await?);
-        missing.extend(self.state.placements()?.into_keys().flat_map(|placement| placement.peers));
+        missing.extend(self.allocated()?);
         missing.retain(|peer| !present.contains(peer) && !self.consensus.has_left(peer));
         Ok(missing)
     }
@@ -279,8 +284,7 @@ impl Roster {
     /// The facts about all members, and about the other peers that have pins.
     pub(crate) async fn facts(&self) -> Result<Facts, ClusterError> {
         let (mut facts, missing) = (self.facts_of_present().await?, self.missing().await?);
-        let placed = self.state.placements()?.into_keys().flat_map(|placement| placement.peers);
-        for peer in missing.into_iter().chain(placed) {
+        for peer in missing.into_iter().chain(self.allocated()?) {
             facts.members.entry(peer).or_default();
         }
         self.note_times(&facts);
