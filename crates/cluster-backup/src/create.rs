@@ -8,12 +8,13 @@ use crate::manifest::{self, Checksum, INCOMPLETE, MANIFEST, Manifest, PINS, RECO
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
+use crate::table::Table;
 use crate::walk::Walk;
 use bytes::Bytes;
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Cid, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
@@ -24,6 +25,9 @@ const PINS_AT_ONCE: usize = 4;
 /// A file of pins ends with the line with which it reaches this size. It is read into memory.
 const FILE_BYTES: usize = if cfg!(test) { 1_000 } else { 4 << 20 };
 
+/// How often the pinset is read at most. Each reading has only the pins that were added during the one before.
+const READINGS_MAX: usize = 5;
+
 /// Lines of an export, in a temporary file.
 struct Spool(RefCell<BufWriter<File>>);
 
@@ -33,6 +37,8 @@ struct Creation<'a, S> {
     catalog: Catalog,
     whole: Spool,
     incomplete: Spool,
+    /// A pin whose content was gone before it could be saved.
+    left_out: Cell<Option<Pin>>,
 }
 
 pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
@@ -41,20 +47,20 @@ pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
     manifest::list(&job.bucket).await?;
     job.accept();
     job.bucket.put(&manifest::path(&id, STARTED), Bytes::new()).await?;
-    let [others, sharded, records] = read_state(job, source).await?;
+    let mut listed = Table::new(&job.scratch)?;
+    let pins = read_pins(job, source, &mut listed).await?;
+    let records = Spool::new(job)?;
+    source.records().await?.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
     let catalog = Catalog::load(job, Purpose::Backup).await?;
-    let this = Creation { job, source, catalog, whole: Spool::new(job)?, incomplete: Spool::new(job)? };
-    packing(job, &id, &this.catalog, async |packer| {
-        // The pins of shards come before their roots, because only they name the holders.
-        for pins in [others, sharded] {
-            stream::iter(pins.lines()?)
-                .err_into()
-                .try_for_each_concurrent(PINS_AT_ONCE, |line| this.save(packer, line))
-                .await?;
-        }
-        Ok(())
-    })
-    .await?;
+    let this = Creation {
+        job,
+        source,
+        catalog,
+        whole: Spool::new(job)?,
+        incomplete: Spool::new(job)?,
+        left_out: Cell::default(),
+    };
+    packing(job, &id, &this.catalog, async |packer| this.save_all(packer, pins, listed).await).await?;
 
     let mut files = BTreeMap::new();
     for (kind, lines) in [(PINS, this.whole), (INCOMPLETE, this.incomplete), (RECORDS, records)] {
@@ -67,21 +73,22 @@ pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
     finish(job, id, files).await
 }
 
-/// Returns the pins except the roots of sharded content, these roots, and the records.
-async fn read_state(job: &Job, source: &impl Source) -> Result<[Spool; 3]> {
+/// Returns the pins that were not `listed` before: all except the roots of sharded content, and these roots.
+async fn read_pins(job: &Job, source: &impl Source, listed: &mut Table) -> Result<[Spool; 2]> {
     let others = Spool::new(job)?;
     let sharded = Spool::new(job)?;
-    let records = Spool::new(job)?;
     let mut pages = source.export();
     while let Some(page) = pages.try_next().await? {
         for entry in page {
+            if !entry.cid().map_or(Ok(true), |cid| listed.insert(&cid.to_bytes(), Default::default()))? {
+                continue;
+            }
             let is_root = matches!(&entry, StateEntry::Pin(pin) if pin.kind == PinType::Meta);
             if is_root { &sharded } else { &others }.add(&entry)?;
         }
         tokio::task::yield_now().await;
     }
-    source.records().await?.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
-    Ok([others, sharded, records])
+    Ok([others, sharded])
 }
 
 async fn upload(job: &Job, id: &str, kind: &str, lines: Spool) -> Result<BTreeMap<String, Checksum>> {
@@ -115,6 +122,25 @@ async fn finish(job: &Job, id: String, files: BTreeMap<String, Checksum>) -> Res
 }
 
 impl<S: Source> Creation<'_, S> {
+    /// A pin that is left out can have been replaced. The backup must then have its successor, or it has neither.
+    async fn save_all(&self, packer: &Packer<'_>, mut pins: [Spool; 2], mut listed: Table) -> Result<()> {
+        for reading in 1.. {
+            // The pins of shards come before their roots, because only they name the holders.
+            for spool in pins {
+                let lines = stream::iter(spool.lines()?).err_into();
+                lines.try_for_each_concurrent(PINS_AT_ONCE, |line| self.save(packer, line)).await?;
+            }
+            let Some(gone) = self.left_out.take() else { break };
+            if reading == READINGS_MAX {
+                let error = "pins are replaced and collected faster than they are saved (collect garbage less often)";
+                self.job.pin_failed(&gone, error.into()).await;
+                break;
+            }
+            pins = read_pins(self.job, self.source, &mut listed).await?;
+        }
+        Ok(())
+    }
+
     async fn save(&self, packer: &Packer<'_>, line: Vec<u8>) -> Result<()> {
         let unreadable = || Error::Scratch(io::Error::other("a line of the pinset cannot be read back"));
         let entry = manifest::parse_line(&line).ok_or_else(unreadable)?;
@@ -137,7 +163,8 @@ impl<S: Source> Creation<'_, S> {
                 self.incomplete.add(&entry)?;
             }
             Some(_) => {
-                self.job.note(format!("{} is left out: it was unpinned, and its content is gone", pin.cid)).await
+                self.job.note(format!("{} is left out: it was unpinned, and its content is gone", pin.cid)).await;
+                self.left_out.set(Some(pin));
             }
         }
         Ok(())

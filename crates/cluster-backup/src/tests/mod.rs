@@ -92,3 +92,20 @@ async fn a_prune_frees_the_space_of_old_content_and_leaves_foreign_objects() {
     assert_eq!(world.names(index::FOLDER).await.len(), world.names(pack::FOLDER).await.len());
     assert_eq!((world.read_back().await, world.names("retired").await), (1, vec![]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_has_one_version_of_a_pin_whenever_that_is_replaced_and_collected() {
+    for millis in (1..120).step_by(10) {
+        let world = World::with(&[1]);
+        let replace = async {
+            tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+            world.blocks.borrow_mut().clear();
+            world.set(&[2]);
+        };
+
+        let backup = futures::join!(world.create(10), replace).0.unwrap();
+
+        assert_eq!((backup.state, backup.pins), (BackupState::Complete, 1), "after {millis} ms");
+        assert_eq!(world.verify().await, (vec![], vec![BackupState::Complete]));
+    }
+}
