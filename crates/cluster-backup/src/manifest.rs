@@ -85,6 +85,11 @@ impl Stored {
         Backup { state, pins, pins_incomplete, uploaded_bytes, ..known }
     }
 
+    /// Whether the content of all pins in this file had never arrived. No other pins of a complete backup lack any.
+    pub(crate) fn has_only_awaited(&self, file: &str) -> bool {
+        file.starts_with(INCOMPLETE) && matches!(&self.manifest, Some(Ok(manifest)) if manifest.pins_incomplete == 0)
+    }
+
     /// The files of a kind that it has, or should have.
     pub(crate) fn files(&self, kind: &str) -> BTreeSet<&str> {
         let named = self.manifest.iter().flatten().flat_map(|manifest| manifest.files.keys());

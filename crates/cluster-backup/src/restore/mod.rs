@@ -43,8 +43,12 @@ pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &Restore
             unmatched.retain(|cid| requests.cid() != Some(*cid));
             has_match = true;
         });
+        let is_awaited = backup.has_only_awaited(file);
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
-        current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, |requests| restorer.restore(requests)).await?;
+        current
+            .map(Ok)
+            .try_for_each_concurrent(PINS_AT_ONCE, |requests| restorer.restore(requests, is_awaited))
+            .await?;
     }
     if is_search(order) && !has_match {
         return Err(no_match(&backup));

@@ -35,8 +35,9 @@ enum Outcome {
 }
 
 impl Restorer<'_> {
-    /// Reports the outcome. Only a failure that is not about this pin is returned.
-    pub(super) async fn restore(&self, saved: Requests) -> Result<()> {
+    /// Reports the outcome. Only a failure that is not about this pin is returned. `is_awaited`: its content had never
+    /// arrived.
+    pub(super) async fn restore(&self, saved: Requests, is_awaited: bool) -> Result<()> {
         let Some(pin) = saved.pin() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
             Some(list) => {
@@ -45,6 +46,7 @@ impl Restorer<'_> {
                     _ => Ok(outcome),
                 })
             }
+            None if is_awaited => self.restore_awaited(&pin, saved).await,
             None => self.restore_requests(saved).await,
         };
         match outcome {
@@ -58,6 +60,21 @@ impl Restorer<'_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Such a pin is as it was also without its content.
+    async fn restore_awaited(&self, pin: &Pin, saved: Requests) -> Result<Outcome> {
+        if !self.is_dry_run {
+            self.rpc.call::<Cluster::RecordAwaited>(Target::Local, pin.clone()).await?;
+        }
+        let outcome = self.restore_requests(saved).await?;
+        let Outcome::Lacking(lack) = &outcome else { return Ok(outcome) };
+        // It can have arrived after the backup.
+        if self.rpc.call::<Cluster::PinSizes>(Target::Local, (vec![pin.clone()], false)).await? != [None] {
+            return Ok(outcome);
+        }
+        self.job.note(format!("the content of {} had never arrived: {lack}", pin.cid)).await;
+        Ok(Outcome::Restored)
     }
 
     /// As in an upload, the parts are held until the root is pinned.

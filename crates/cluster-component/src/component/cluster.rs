@@ -100,6 +100,11 @@ pub trait Copies: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Records that the content of a pin, which is about to be restored, had never arrived. By default it does nothing.
+    async fn record_awaited(&self, _pin: Pin) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// Whether it is certain that no peer has ever had all content of a pin. By default it is not.
     async fn has_never_arrived(&self, _pin: Pin) -> Result<bool, ClusterError> {
         Ok(false)

@@ -309,6 +309,8 @@ rpc_table! {
         Closed unary PinSizes ((Vec<PinOf>, bool)) -> Vec<Option<u64>> = for _pins |c, (pins, asks)| c.copies.sizes(pins, asks);
         /// Records that an upload has stored all content of a pin.
         Closed unary RecordComplete (PinOf) -> () = |c, pin| c.copies.record_complete(pin);
+        /// Records that the content of a pin from a backup had never arrived.
+        Closed unary RecordAwaited (PinOf) -> () = |c, pin| c.copies.record_awaited(pin);
         /// Whether no peer has ever had the content of a pin.
         Closed unary HasNeverArrived (PinOf) -> bool = |c, pin| c.copies.has_never_arrived(pin);
         /// The state of the search indexes.

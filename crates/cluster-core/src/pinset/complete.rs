@@ -4,6 +4,7 @@
 //! ```text
 //! "~size/" + CID                → the bytes of its distinct blocks, as text; empty if no holder has reported them
 //! "~size/" + CID + "/direct"    → the same for its root block
+//! either + "/awaited"           → empty: an older pin was restored, and its content had never arrived
 //! "~since"                      → from which second on completions are recorded, as text
 //! ```
 
@@ -45,6 +46,12 @@ impl Complete {
 pub fn key(pin: &Pin) -> Option<String> {
     let depth = if pin.max_depth == 0 && pin.kind != PinType::Meta { DIRECT } else { "" };
     Some(format!("{PREFIX}{}{depth}", pin.cid)).filter(|key| key.len() <= RECORD_KEY_BYTES_MAX)
+}
+
+/// The key of the record by which a pin is not [assumed](is_assumed) to have been complete.
+#[must_use]
+pub fn awaited_key(pin: &Pin) -> Option<String> {
+    key(pin).map(|key| key + "/awaited").filter(|key| pin.kind == PinType::Data && key.len() <= RECORD_KEY_BYTES_MAX)
 }
 
 /// The CID that a [key] is about.

@@ -224,6 +224,10 @@ impl Copies for MainCluster {
         self.sizes_of(&pins, asks_holders).await
     }
 
+    async fn record_awaited(&self, pin: Pin) -> Result<(), ClusterError> {
+        self.note_awaited(&pin).await
+    }
+
     async fn record_complete(&self, pin: Pin) -> Result<(), ClusterError> {
         self.record_upload(pin).await
     }

@@ -23,5 +23,11 @@ pub(crate) fn has_never_arrived(state: &dyn StateRead, pin: &Pin, copies: &[Peer
 
 /// Whether the content of a pin has a record, or counts as complete without one.
 pub(crate) fn was_complete(state: &dyn StateRead, pin: &Pin) -> Result<bool, StateError> {
-    Ok(record(state, pin)?.is_some() || complete::is_assumed(pin, state.record(complete::SINCE)?.as_deref()))
+    Ok(record(state, pin)?.is_some() || is_assumed(state, pin, state.record(complete::SINCE)?.as_deref())?)
+}
+
+/// Whether it counts as complete without a record. `since` is the value of [`complete::SINCE`].
+pub(crate) fn is_assumed(state: &dyn StateRead, pin: &Pin, since: Option<&[u8]>) -> Result<bool, StateError> {
+    Ok(complete::is_assumed(pin, since)
+        && complete::awaited_key(pin).map_or(Ok(None), |key| state.record(&key))?.is_none())
 }

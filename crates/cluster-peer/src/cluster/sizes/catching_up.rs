@@ -78,7 +78,7 @@ impl CatchingUp {
             let bytes = tally.size(&pin.cid);
             let is_here = copies.iter().any(|copy| copy.peer == me && copy.state.counts(Counting::Staying));
             unmeasured.extend((bytes.is_none() && (is_here || pin.kind == PinType::Meta)).then_some(pin.cid));
-            if copies::count(copies, Counting::Readable) > 0 || complete::is_assumed(&pin, Some(since)) {
+            if copies::count(copies, Counting::Readable) > 0 || known::is_assumed(&*cluster.state, &pin, Some(since))? {
                 found.push((pin, Complete { bytes }));
             }
         }

@@ -54,6 +54,13 @@ impl MainCluster {
         if pin.kind.is_part() { Ok(()) } else { self.record(vec![(pin, Complete::default())]).await }
     }
 
+    /// A CID that is pinned already has its own history.
+    pub(super) async fn note_awaited(&self, pin: &Pin) -> Result<(), ClusterError> {
+        let is_new = self.stored_pin(pin.cid).await?.is_none();
+        let key = complete::awaited_key(pin).filter(|_| is_new);
+        self.log_records(Vec::from_iter(key.map(|key| Edit::Record(key, Some(Vec::new()))))).await
+    }
+
     fn records_of(&self, pins: &[Pin]) -> Result<Vec<Option<Complete>>, StateError> {
         blocking(|| pins.iter().map(|pin| known::record(&*self.state, pin)).collect())
     }

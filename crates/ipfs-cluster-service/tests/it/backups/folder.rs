@@ -175,3 +175,21 @@ fn proc_a_restore_downloads_the_blocks_that_versions_have_in_common_once() {
     }
     new.compare(&files);
 }
+
+#[test]
+fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let first = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = first.add(1, 1_000, "--name=kept");
+    first.ctl(0, &format!("pin add --no-status {UNKNOWN}"));
+    until(&first.peers[0], &["health"], |health| health.contains("degraded"));
+    first.ctl(0, "backup create");
+    let second = Cluster::start("crdt", 1, &in_folder(folder.path()));
+
+    let restored = super::expect(0, second.peers[0].ctl(&["backup", "restore"]));
+
+    assert!(format!("{restored:?}").contains("had never arrived"), "{restored:?}");
+    until(&second.peers[0], &["backup", "create"], |made| made.contains("| complete | 2 pins"));
+    second.ctl(0, &format!("pin rm {UNKNOWN}"));
+    second.compare(&files);
+}
