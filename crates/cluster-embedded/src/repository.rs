@@ -154,14 +154,6 @@ impl Repository {
         Ok(roots)
     }
 
-    /// Removes a pin durably. Its blocks stay until a garbage collection.
-    ///
-    /// # Errors
-    /// When the disk reports an error.
-    pub fn unpin(&self, root: &Cid) -> Result<(), ConnectorError> {
-        Ok(self.pins.clone().announced().remove(root).map(drop).map_err(BlockError::from)?)
-    }
-
     /// Closes it properly, so that the next start need not check the last segments.
     ///
     /// # Errors

@@ -10,6 +10,7 @@ use crate::state::{Offline, OfflineError};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_embedded::EmbeddedConfig;
 use cluster_ipfs::Source;
+use cluster_peer::cluster::{is_released, keep_root, release_roots};
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus};
 use dag::links::LinksError;
@@ -124,6 +125,7 @@ impl Repository {
     pub fn local_roots(configuration: &Configuration, folder: &Folder) -> Result<BTreeSet<Cid>, RepositoryError> {
         let repository = Self::open(configuration, folder)?;
         let mut roots = repository.node.roots()?;
+        roots.retain(|root| is_released(&*repository.store, root) != Ok(true));
         let has_begun = cluster_peer::former::has_begun(&*repository.store)?;
         repository.close()?;
         let state = Offline::open(configuration, folder)?;
@@ -136,7 +138,7 @@ impl Repository {
         Ok(roots)
     }
 
-    /// Unpins some of the [local roots](Self::local_roots).
+    /// Has the peer unpin some of the [local roots](Self::local_roots), unless a member has pinned them since its last run.
     ///
     /// # Errors
     /// As for those, and when a CID is not among them. Nothing is unpinned then.
@@ -145,9 +147,9 @@ impl Repository {
         if let Some(other) = cids.iter().find(|cid| !local.contains(cid)) {
             return Err(RepositoryError::NotLocal(*other));
         }
-        let repository = Self::open(configuration, folder)?;
-        cids.iter().try_for_each(|cid| repository.node.unpin(cid))?;
-        repository.close()
+        let store = datastore::open(configuration, folder)?;
+        release_roots(&*store, cids)?;
+        Ok(store.close()?)
     }
 
     fn open_by(
@@ -187,6 +189,7 @@ impl Repository {
                 if pins.is_empty() {
                     return Err(RepositoryError::NoRoots);
                 }
+                roots.iter().try_for_each(|root| keep_root(&*self.store, root))?;
                 if self.holds_all(&pins)? {
                     pins.iter().for_each(|pin| watcher.holds(pin, false));
                     return Ok(());
@@ -229,6 +232,7 @@ impl Repository {
             let watcher = RefCell::new(watcher);
             let bring = |pin: Result<IpfsPin, RepositoryError>| async {
                 let pin = pin?;
+                keep_root(&*self.store, &pin.cid)?;
                 let came = if self.node.holds(&pin)? { None } else { Some(self.fetch(&source, &pin, &watcher).await) };
                 Ok::<_, RepositoryError>((pin, came))
             };

@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::options::CidFormat;
 use super::request::{Answer, ProxyRequest};
-use super::service::Proxy;
+use super::service::{Backend, Proxy};
 use super::wording::{NOT_RECURSIVE, Wording};
 use super::{indirect, offline};
 use bytes::Bytes;
@@ -123,12 +123,24 @@ pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestB
     let unpin = |path: IpfsPath| async move {
         let path = offline::path(proxy, request, &path).await?;
         let unpinned = match request.flag("recursive", true) {
-            true => proxy.rpc.call::<Cluster::UnpinPath>(Target::Local, path).await,
+            true => unpin_any(proxy, path).await,
             false => unpin_direct(&proxy.rpc, path).await,
         };
         unpinned.map_err(|error| request.wording.of_unpin(&error))
     };
     each(request, body, unpin).await.map_or_else(|refusal| *refusal, |cids| request.object(&Pins::new(request, &cids)))
+}
+
+/// An embedded node has no other API by which its imported roots could be unpinned.
+async fn unpin_any(proxy: &Proxy, path: String) -> Result<Pin, RpcError> {
+    let has_own_roots = matches!(proxy.backend, Backend::Node(_)) && proxy.rpc.tenant().is_none();
+    let root = IpfsPath::parse_argument(&path).ok().and_then(|path| path.bare_cid()).filter(|_| has_own_roots);
+    match (proxy.rpc.call::<Cluster::UnpinPath>(Target::Local, path).await, root) {
+        (Err(error), Some(root)) if error.is_not_pinned() => {
+            proxy.rpc.call::<Cluster::UnpinLocal>(Target::Local, root).await
+        }
+        (unpinned, _) => unpinned,
+    }
 }
 
 async fn unpin_direct(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {

@@ -134,6 +134,12 @@ pub trait Copies: Send + Sync + 'static {
     /// Collects garbage at this peer.
     async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError>;
 
+    /// Unpins a root that only the daemon has pinned, once all members agree that this peer need not hold it. By default
+    /// there is none.
+    async fn unpin_local(&self, _cid: Cid) -> Result<Pin, ClusterError> {
+        Err(ClusterError::NotPinned)
+    }
+
     /// Learns that the daemon protects an upload, whose pin may never arrive here. `is_remote`: another peer has made
     /// that pin. By default it does nothing.
     ///

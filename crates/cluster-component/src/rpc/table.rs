@@ -307,6 +307,8 @@ rpc_table! {
         Closed unary Count (PinQuery) -> u64 = for pins |_c, query| pins.count(query);
         /// The sizes of pins. With the flag, holders are asked for those that are not recorded yet.
         Closed unary PinSizes ((Vec<PinOf>, bool)) -> Vec<Option<u64>> = for _pins |c, (pins, asks)| c.copies.sizes(pins, asks);
+        /// Unpins a root that only the daemon has pinned.
+        Closed unary UnpinLocal (CidOf) -> PinOf = |c, cid| c.copies.unpin_local(cid);
         /// Records that an upload has stored all content of a pin.
         Closed unary RecordComplete (PinOf) -> () = |c, pin| c.copies.record_complete(pin);
         /// Records that the content of a pin from a backup had never arrived.

@@ -4,6 +4,8 @@
 //! If another peer has made the pin, a pin here can also be an earlier one, whose removal is still on its way. So garbage
 //! collection keeps such an upload for as long as it has its row.
 //!
+//! An imported root that a user unpins gets such a row too: it needs the same proof that no member has a pin for it.
+//!
 //! ```text
 //! peer   "upload/" sort key  → when it was uploaded last, in Unix nanoseconds │ 1, if its pin can be on its way
 //! ```
@@ -18,7 +20,7 @@ use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, PinType};
+use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinOptions, PinType, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -41,6 +43,9 @@ struct Upload {
     is_awaited: bool,
 }
 
+/// The row of an imported root.
+const RELEASED: Upload = Upload { at: 0, is_awaited: true };
+
 impl Upload {
     fn read(row: &[u8]) -> Self {
         Self { at: row.first_chunk().map_or(0, |at| i64::from_be_bytes(*at)), is_awaited: row.len() > 8 }
@@ -58,7 +63,57 @@ fn page(store: &dyn Datastore, after: Option<Cid>) -> Result<Vec<(Cid, Upload)>,
     Ok(rows.iter().map(|(key, row)| (&key[..], &row[..])).filter_map(read).collect())
 }
 
+/// Has a peer unpin these roots, once all members agree that it need not hold them.
+///
+/// # Errors
+/// When the store fails.
+pub fn release_roots(store: &dyn Datastore, cids: &[Cid]) -> Result<(), StoreError> {
+    let mut batch = Batch::new();
+    cids.iter().for_each(|cid| batch.put(Table::Peer, key(cid), RELEASED.row()));
+    store.write(batch)?;
+    store.sync()
+}
+
+/// Undoes [`release_roots`] for a root that is imported again.
+///
+/// # Errors
+/// When the store fails.
+pub fn keep_root(store: &dyn Datastore, cid: &Cid) -> Result<(), StoreError> {
+    if store.get(Table::Peer, &key(cid))?.is_none_or(|row| Upload::read(&row) != RELEASED) {
+        return Ok(());
+    }
+    let mut batch = Batch::new();
+    batch.delete(Table::Peer, key(cid));
+    store.write(batch)?;
+    store.sync()
+}
+
+/// Whether the peer unpins a root by itself if it is not in the pinset.
+///
+/// # Errors
+/// When the store fails.
+pub fn is_released(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreError> {
+    Ok(store.get(Table::Peer, &key(cid))?.is_some())
+}
+
 impl MainCluster {
+    /// As [`release_roots`], for a root that the daemon has pinned and the cluster does not know.
+    pub(super) async fn release_root(&self, cid: Cid) -> Result<Pin, ClusterError> {
+        self.pin_log.check_writable()?;
+        self.parts.tracker.wait_for_changes().await;
+        let is_tracked = self.parts.tracker.status(&cid).await.status.status != TrackerStatus::UNPINNED;
+        if is_tracked || is_released(&*self.parts.store, &cid)? {
+            return Err(ClusterError::NotPinned);
+        }
+        for mode in [PinMode::Recursive, PinMode::Direct] {
+            let pin = Pin::new(cid, PinOptions { mode, ..PinOptions::default() });
+            if self.parts.connector.pin_ls_cid(&pin).await? != IpfsPinStatus::Unpinned {
+                return Ok(release_roots(&*self.parts.store, &[cid]).map(|()| pin)?);
+            }
+        }
+        Err(ClusterError::NotPinned)
+    }
+
     /// Remembers an upload durably. Even a pin that this peer has can be removed while it is down.
     pub(super) fn note_early_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
         let store = &*self.parts.store;

@@ -270,6 +270,10 @@ impl Copies for MainCluster {
         self.gc_here().await
     }
 
+    async fn unpin_local(&self, cid: Cid) -> Result<Pin, ClusterError> {
+        self.release_root(cid).await
+    }
+
     fn note_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
         let _receiving = self.receiving();
         self.note_early_upload(cid, is_remote)?;

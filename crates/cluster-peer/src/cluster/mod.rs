@@ -47,6 +47,7 @@ mod upkeep;
 mod verify;
 
 pub use config::ClusterConfig;
+pub use early_uploads::{is_released, keep_root, release_roots};
 
 use crate::census::Census;
 use crate::drain::OwnDrain;

@@ -129,6 +129,39 @@ fn proc_only_imported_roots_that_the_pinset_lacks_are_listed_and_can_be_unpinned
 }
 
 #[test]
+fn proc_an_imported_root_stays_until_all_members_say_that_it_has_no_pin() {
+    let (places, mut peers) = crate::transfers::cluster(&[&service, &service], |_| {});
+    let home = places[1].path();
+    peers[1].stop();
+    let import = |seed| {
+        let file = written(home, "made.car", &car_of(&tree::bytes(seed, 1_000)).1);
+        imported(home, &["--car", &file]).remove(0)
+    };
+    let [wanted, offline, online] = [1, 2, 3].map(import);
+    assert_eq!(peers[0].ctl(&["pin", "add", "--no-status", &wanted]).code, 0);
+    peers[0].stop();
+    let unpinned = CtlRun::of(service().arg("--config").arg(home).args(["embedded", "rm", &wanted, &offline, &online]));
+    assert_eq!(unpinned.code, 0, "{unpinned:?}");
+    assert_eq!(import(3), online);
+    let port = crate::peer::free_port();
+    let mut program = service();
+    program.env("CLUSTER_IPFSPROXY_LISTENMULTIADDRESS", format!("/ip4/127.0.0.1/tcp/{port}"));
+    let peer = Peer::start_by(program, home, &[], crate::peer::READY);
+    let target = format!("/api/v0/pin/rm?arg={online}");
+    let unpin = || crate::pinsvc::ask_with("", port, "POST", &target, &serde_json::Value::Null).0;
+    assert_eq!([unpin(), unpin()], [200, 500]);
+
+    let removed = peer.ctl(&["ipfs", "gc", "--local"]).stdout;
+    assert!([&wanted, &offline, &online].iter().all(|root| !removed.contains(*root)), "{removed}");
+
+    let _other = places[0].start();
+    crate::crdt_cluster::until(&peer, &["ipfs", "gc", "--local"], |removed| {
+        removed.contains(&offline) && removed.contains(&online)
+    });
+    assert!(crate::embedded::get(&peer, &format!("/ipfs/{wanted}")) == tree::bytes(1, 1_000));
+}
+
+#[test]
 fn proc_invalid_car_files_are_reported_with_the_reason_and_pin_nothing() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
