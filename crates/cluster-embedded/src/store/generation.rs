@@ -3,6 +3,9 @@
 //!
 //! Each further disk has a file with an ID and a number, which grows after its segments have changed. The index has the
 //! last number of each ID. The file is durable first, so only a disk that has lost changes is behind the index.
+//!
+//! Before that, the index has the number that is about to be written. So a disk is ahead of that only if the datastore is in
+//! an older state, and can lack the pins of its blocks.
 
 use super::disks::{Disk, Disks};
 use super::index::Index;
@@ -49,15 +52,30 @@ impl Generation {
         Ok(Self { id: crate::marker::random_id()?, number: 0 })
     }
 
+    /// The ID under which the index has the number that is about to be written.
+    fn coming_id(&self) -> String {
+        format!("{}/coming", self.id)
+    }
+
+    fn is_ahead(&self, index: &Index) -> Result<bool, BlockError> {
+        let coming = index.generation(&self.coming_id())?;
+        Ok(coming > 0 && self.number > coming.max(index.generation(&self.id)?))
+    }
+
     fn is_behind(&self, index: &Index) -> Result<bool, BlockError> {
         Ok(self.number < index.generation(&self.id)?)
     }
 }
 
 /// Whether a disk is in an older state. If not, its generation is remembered.
-pub(super) fn is_older(disk: &Disk, index: &Index) -> Result<bool, BlockError> {
+pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool, BlockError> {
     let found = Generation::read(disk).map_err(|error| BlockError::io(&Generation::path(disk), &error))?;
     let is_older = found.as_ref().map_or(Ok(false), |found| found.is_behind(index))?;
+    if found.as_ref().map_or(Ok(false), |found| found.is_ahead(index))?
+        && let Some(folder) = disks.all[0].segments.parent()
+    {
+        crate::lost::note_older(folder).map_err(|error| BlockError::io(folder, &error))?;
+    }
     *disk.generation.lock() = found.filter(|_| !is_older);
     Ok(is_older)
 }
@@ -66,7 +84,7 @@ pub(super) fn is_older(disk: &Disk, index: &Index) -> Result<bool, BlockError> {
 pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
     let mut ids = BTreeSet::new();
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
-        match is_older(disk, index) {
+        match is_older(disks, disk, index) {
             Ok(false) => {}
             Ok(true) => disk.lose(OLDER.into()),
             Err(BlockError::Index(error)) => return Err(error.into()),
@@ -105,6 +123,8 @@ impl Blockstore {
         }
         let last = disk.generation.lock().clone().map_or_else(Generation::first, Ok).map_err(failed)?;
         let next = Generation { number: last.number.saturating_add(1), ..last };
+        self.index.set_generation(&next.coming_id(), next.number)?;
+        self.index.sync()?;
         let text = format!("{} {}\n", next.id, next.number);
         let file = path.clone();
         disk.calls.slow(move || file::replace(&file, text.as_bytes(), PRIVATE)).map_err(failed)?;

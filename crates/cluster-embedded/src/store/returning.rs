@@ -31,7 +31,7 @@ impl Blockstore {
         let _no_collection = lock(&self.collecting);
         let _nothing_moves = lock(&self.moving);
         let marker = match marker {
-            Ok(_) if generation::is_older(disk, &self.index)? => Err(Unusable(generation::OLDER.into())),
+            Ok(_) if generation::is_older(&self.disks, disk, &self.index)? => Err(Unusable(generation::OLDER.into())),
             marker => marker,
         };
         let Ok(marker) = marker.map_err(|reason| disk.stays_lost(reason)) else { return Ok(false) };

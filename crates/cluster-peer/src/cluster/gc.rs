@@ -241,13 +241,18 @@ impl MainCluster {
         for peer in witnesses.members.iter().filter_map(|id| id.parse::<PeerId>().ok()) {
             members.extend((!self.roster.has_left(&peer).await?).then_some(peer));
         }
-        let states = join_all(members.iter().map(|peer| self.health.compare_pinset(*peer))).await;
-        if states.iter().any(|state| *state != PinsetState::Same) || !self.is_pinset_back(lost_at).await? {
+        if !self.have_same_pinset(members.clone()).await || !self.is_pinset_back(lost_at).await? {
             return Ok(false);
         }
         let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
         // This peer has kept nothing, unless by an import.
         Ok(self.has_kept(Timestamp::ZERO)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
+    }
+
+    /// Whether each of these peers answers, and has the same pinset as this one.
+    pub(super) async fn have_same_pinset(&self, peers: impl IntoIterator<Item = PeerId>) -> bool {
+        let states = join_all(peers.into_iter().map(|peer| self.health.compare_pinset(peer))).await;
+        states.into_iter().all(|state| state == PinsetState::Same)
     }
 
     pub(super) fn has_kept(&self, before: Timestamp) -> Result<bool, ClusterError> {

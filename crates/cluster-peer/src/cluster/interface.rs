@@ -358,6 +358,12 @@ impl GcRoots for MainCluster {
         self.gc_roots()
     }
 
+    async fn has_pinset_of_all(&self) -> Result<bool, ClusterError> {
+        let mut others = self.roster.voters().await?;
+        others.remove(&self.parts.rpc.me());
+        Ok(!others.is_empty() && self.have_same_pinset(others).await)
+    }
+
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
         self.is_pinset_back(time).await
     }

@@ -5,10 +5,8 @@ use super::MainCluster;
 use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_types::health::PinsetState;
 use cluster_types::{Cid, TrackerStatus};
 use futures::TryStreamExt;
-use futures::future::join_all;
 use std::sync::Arc;
 
 /// The caller asks about each of them. For more, it is cheaper to list the statuses of all pins.
@@ -42,8 +40,6 @@ impl MainCluster {
         if self.config.follower_mode || !has_peers || !self.do_all_answer().await? {
             return Ok(false);
         }
-        let members = self.asked().await?;
-        let pinsets = join_all(members.into_iter().map(|peer| self.health.compare_pinset(peer))).await;
-        Ok(pinsets.into_iter().all(|pinset| pinset == PinsetState::Same))
+        Ok(self.have_same_pinset(self.asked().await?).await)
     }
 }

@@ -84,6 +84,40 @@ fn proc_a_peer_without_room_passes_on_the_content_of_another() {
     }
 }
 
+#[test]
+fn proc_a_peer_whose_folder_is_older_than_its_disk_collects_nothing() {
+    let [disk, snapshot] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let places = [Place::new(&["--embedded"], "127.0.0.1")];
+    places[0].configure(&[], |file| {
+        file["ipfs_connector"]["embedded"]["storage_max"] = json!("0");
+        file["ipfs_connector"]["embedded"]["disks"] = json!([{"path": disk.path(), "capacity": "30MB"}]);
+    });
+    let add_and_stop = |seed| {
+        let mut peer = places[0].start();
+        let cid = add_at(&peer, &places, &tree::bytes(seed, 1_000));
+        assert!(!format!("{:?}", peer.ctl(&["ipfs", "gc"])).contains("pins-lost"));
+        peer.stop();
+        cid
+    };
+    add_and_stop(1);
+    let older = snapshot.path().join("folder");
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .args([places[0].path(), &older])
+            .status()
+            .expect("cp runs")
+            .success()
+    );
+    let later = add_and_stop(2);
+
+    let peer = crate::peer::Peer::start(&older);
+
+    assert!(format!("{:?}", peer.ctl(&["ipfs", "gc"])).contains("pins-lost"));
+    assert_eq!(peer.ctl(&["pin", "add", "--wait", &later]).code, 0);
+    assert!(get(&peer, &format!("/ipfs/{later}")) == tree::bytes(2, 1_000));
+}
+
 /// Ends the readers, also if the test fails.
 struct End<'a>(&'a AtomicBool);
 
