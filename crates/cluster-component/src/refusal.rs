@@ -19,13 +19,14 @@ pub const SCAN_FINDING: &str = "was corrupt";
 pub const SCAN_REMOVAL: &str = "remove";
 
 /// Parts of Kubo's messages, and what they mean. The first that matches counts.
-const MESSAGES: [(&[&str], RefusalCause); 5] = [
+const MESSAGES: [(&[&str], RefusalCause); 6] = [
     (&[MISSING_BLOCK, "block was not found locally", "block not found"], RefusalCause::MissingBlock),
     (
         &["insecure hash functions not allowed", "digest too small", "digest too large", "hashes must be at"],
         RefusalCause::UnsupportedHash,
     ),
     (&[WRONG_HASH], RefusalCause::WrongHash),
+    (&["no space left on device", "disk quota exceeded"], RefusalCause::Full),
     (&[BLOCKED], RefusalCause::Blocked),
     (&["context canceled", "deadline exceeded", "closed", "too many open files"], RefusalCause::Transient),
 ];
@@ -43,6 +44,8 @@ pub enum RefusalCause {
     UnsupportedHash,
     /// It has read a block, and the bytes do not match the CID.
     WrongHash,
+    /// Its disk has no room left.
+    Full,
     /// It has no such pin.
     NotPinned,
     /// One of its denylists names the content.

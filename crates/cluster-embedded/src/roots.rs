@@ -10,6 +10,7 @@ use cluster_component::errors::ConnectorError;
 use cluster_types::store::StoreError;
 use cluster_types::{Cid, IpfsPinStatus};
 use futures::TryStreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The number of pins that are read from the pinset at a time.
@@ -33,11 +34,15 @@ impl Node {
         // An upload can lose its lease while the roots are listed, and be too late for that list.
         let lease = self.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
         let spared = self.spared().await?;
+        let given_up = match self.own.wanted.as_ref().and_then(|wanted| wanted.gc_roots.as_ref()) {
+            Some(gc_roots) => gc_roots.given_up().await?.into_iter().collect(),
+            None => BTreeSet::new(),
+        };
         let work = move |node: &Self| {
             let _held = (turn, lease);
             node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
             remove(node, &|root| {
-                node.roots(root)?;
+                node.roots(&given_up, root)?;
                 // After the pins, since a root gets its grace before it loses its pin.
                 node.in_grace(graces)?.iter().chain(&spared).try_for_each(|cid| root(Root::Spared(**cid, None)))
             })
@@ -67,18 +72,18 @@ impl Node {
     }
 
     /// Lists the pins, what this peer should pin, and the mutable file system.
-    fn roots(&self, root: OnRoot<'_>) -> Result<(), BlockError> {
+    fn roots(&self, given_up: &BTreeSet<Cid>, root: OnRoot<'_>) -> Result<(), BlockError> {
         listing::each_pin(&self.pins, &mut |held| match held.status {
             IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
             _ => root(Root::Pinned(*held.cid, held.depth)),
         })?;
-        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, root))?;
+        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, given_up, root))?;
         crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Spared(*files, None)))
     }
 }
 
 impl Wanted {
-    fn roots(&self, pins: &Pins, root: OnRoot<'_>) -> Result<(), BlockError> {
+    fn roots(&self, pins: &Pins, given_up: &BTreeSet<Cid>, root: OnRoot<'_>) -> Result<(), BlockError> {
         let mut after = None;
         loop {
             let unreadable = |e| StoreError::Io(format!("cannot read the pinset, so nothing was removed: {e}"));
@@ -88,10 +93,12 @@ impl Wanted {
             for pin in page {
                 // A pin without allocations belongs to every peer.
                 if pin.allocations.is_empty() || pin.allocations.contains(&self.rpc.me()) {
-                    root(match depth_of(pin.max_depth) {
-                        Some(0) => Root::Single(*pin.cid),
-                        depth => Root::Wanted(*pin.cid, depth),
-                    })?;
+                    if !given_up.contains(&pin.cid) {
+                        root(match depth_of(pin.max_depth) {
+                            Some(0) => Root::Single(*pin.cid),
+                            depth => Root::Wanted(*pin.cid, depth),
+                        })?;
+                    }
                     // The version that a pin replaces stays until this peer has the new one.
                     if let Some(old) = pin.options.pin_update
                         && pins.get(&pin.cid)?.is_none_or(|held| held.is_damaged)

@@ -10,7 +10,7 @@ use crate::state::{Offline, OfflineError};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_embedded::EmbeddedConfig;
 use cluster_ipfs::Source;
-use cluster_peer::cluster::{is_released, keep_root, release_roots};
+use cluster_peer::cluster::{is_upload, keep_root, release_roots};
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus};
 use dag::links::LinksError;
@@ -125,7 +125,7 @@ impl Repository {
     pub fn local_roots(configuration: &Configuration, folder: &Folder) -> Result<BTreeSet<Cid>, RepositoryError> {
         let repository = Self::open(configuration, folder)?;
         let mut roots = repository.node.roots()?;
-        roots.retain(|root| is_released(&*repository.store, root) != Ok(true));
+        roots.retain(|root| is_upload(&*repository.store, root) != Ok(true));
         let has_begun = cluster_peer::former::has_begun(&*repository.store)?;
         repository.close()?;
         let state = Offline::open(configuration, folder)?;

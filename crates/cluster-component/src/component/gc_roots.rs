@@ -14,6 +14,14 @@ pub trait GcRoots: Send + Sync + 'static {
     /// It fails while the pinset is incomplete.
     fn roots(self: Arc<Self>) -> PageStream<Cid, ClusterError>;
 
+    /// The pins of this peer that keep no blocks unless they are among the [roots](Self::roots): their copies cannot finish.
+    ///
+    /// # Errors
+    /// When the pinset cannot be read.
+    async fn given_up(&self) -> Result<Vec<Cid>, ClusterError> {
+        Ok(Vec::new())
+    }
+
     /// Whether the pinset is complete again at a peer that lost its datastore at this time.
     ///
     /// # Errors
@@ -44,6 +52,14 @@ impl GcRootsPort {
     #[must_use]
     pub fn roots(&self) -> PageStream<Cid, ConnectorError> {
         stream::iter([self.bound().map(GcRoots::roots)]).try_flatten().map_err(not_collected).boxed()
+    }
+
+    /// See [`GcRoots::given_up`].
+    ///
+    /// # Errors
+    /// When they are not known.
+    pub async fn given_up(&self) -> Result<Vec<Cid>, ConnectorError> {
+        self.bound().map_err(not_collected)?.given_up().await.map_err(not_collected)
     }
 
     /// See [`GcRoots::has_pinset_from`].

@@ -12,6 +12,7 @@
 
 use super::MainCluster;
 use crate::census::Tally;
+use crate::usage::known;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -88,11 +89,11 @@ pub fn keep_root(store: &dyn Datastore, cid: &Cid) -> Result<(), StoreError> {
     store.sync()
 }
 
-/// Whether the peer unpins a root by itself if it is not in the pinset.
+/// Whether a root counts as an upload, which the peer keeps and releases by itself.
 ///
 /// # Errors
 /// When the store fails.
-pub fn is_released(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreError> {
+pub fn is_upload(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreError> {
     Ok(store.get(Table::Peer, &key(cid))?.is_some())
 }
 
@@ -102,7 +103,7 @@ impl MainCluster {
         self.pin_log.check_writable()?;
         self.parts.tracker.wait_for_changes().await;
         let is_tracked = self.parts.tracker.status(&cid).await.status.status != TrackerStatus::UNPINNED;
-        if is_tracked || is_released(&*self.parts.store, &cid)? {
+        if is_tracked || is_upload(&*self.parts.store, &cid)? {
             return Err(ClusterError::NotPinned);
         }
         for mode in [PinMode::Recursive, PinMode::Direct] {
@@ -152,6 +153,11 @@ impl MainCluster {
         Ok(unconfirmed)
     }
 
+    /// Until then, an upload of a part of the content can have blocks that nobody else has.
+    fn was_ever_complete(&self, cid: &Cid) -> Result<bool, ClusterError> {
+        Ok(self.state.get(cid)?.map_or(Ok(false), |pin| known::was_complete(&*self.state, &pin))?)
+    }
+
     fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
     }
@@ -188,7 +194,9 @@ impl MainCluster {
             for (cid, upload) in rows {
                 if !self.is_allocated_here(cid)? {
                     absent.push(*cid);
-                } else if Duration::from_nanos(now.abs_diff(upload.at)) > TRACKED_WITHIN {
+                } else if Duration::from_nanos(now.abs_diff(upload.at)) > TRACKED_WITHIN
+                    && self.was_ever_complete(cid)?
+                {
                     held.push(*cid);
                 }
             }

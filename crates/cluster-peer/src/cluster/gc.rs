@@ -153,7 +153,9 @@ impl MainCluster {
             self.wait_for_pinset().await?;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
-            let lacking = lacking.map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
+            let given_up = self.give_up_partial_copies().await?;
+            let lacking = lacking
+                .map_ok(move |pins| pins.iter().map(|pin| pin.cid).filter(|cid| !given_up.contains(cid)).collect());
             let former = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))

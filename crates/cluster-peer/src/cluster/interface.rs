@@ -358,6 +358,10 @@ impl GcRoots for MainCluster {
         self.gc_roots()
     }
 
+    async fn given_up(&self) -> Result<Vec<Cid>, ClusterError> {
+        Ok(self.give_up_partial_copies().await?.into_iter().collect())
+    }
+
     async fn has_pinset_of_all(&self) -> Result<bool, ClusterError> {
         let mut others = self.roster.voters().await?;
         others.remove(&self.parts.rpc.me());

@@ -29,6 +29,7 @@ mod members;
 mod membership;
 mod merge;
 mod only_copies;
+mod partial;
 mod pin;
 mod presence;
 mod readiness;
@@ -47,7 +48,7 @@ mod upkeep;
 mod verify;
 
 pub use config::ClusterConfig;
-pub use early_uploads::{is_released, keep_root, release_roots};
+pub use early_uploads::{is_upload, keep_root, release_roots};
 
 use crate::census::Census;
 use crate::drain::OwnDrain;

@@ -35,7 +35,7 @@ impl Quota for Sizes {
             noted.store(now.bytes, Ordering::Relaxed);
             progress(now);
         };
-        self.fetch_for_owners(pin, Arc::new(sink)).await?;
+        self.if_room(pin, Box::pin(self.fetch_for_owners(pin, Arc::new(sink)))).await?;
         self.note_complete(pin, bytes.load(Ordering::Relaxed));
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Counts the sizes of content that users have pinned by its CID. Until the cluster has recorded one, the holders say how
 //! much they have fetched.
 
+use super::unfit::Unfit;
 use super::{Ledger, Queue};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -67,9 +68,10 @@ pub struct Sizes {
     pub(super) connector: Arc<dyn IpfsConnector>,
     /// The main component records them.
     pub(crate) completions: Queue<Completion>,
+    pub(crate) unfit: Unfit,
     consensus: Arc<dyn Consensus>,
     rpc: Rpc,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
     /// Whether the cluster has users, and until when that is not read again.
     has_users: parking_lot::Mutex<(bool, Duration)>,
 }
@@ -85,6 +87,7 @@ impl Sizes {
             state,
             connector,
             completions: Queue::default(),
+            unfit: Unfit::default(),
             consensus,
             rpc,
             clock,

@@ -1,7 +1,7 @@
 //! A real peer with three disks loses one while its gateway is read.
 
 use crate::crdt_cluster::{can_choose, talkative, until};
-use crate::embedded::{add, get, get_at};
+use crate::embedded::{add, disk_bytes, get, get_at};
 use crate::peer::service;
 use crate::place::Place;
 use crate::transfers::{add_at, cluster};
@@ -82,6 +82,30 @@ fn proc_a_peer_without_room_passes_on_the_content_of_another() {
     for _ in 0..2 {
         assert!(get(&peers[1], &format!("/ipfs/{cid}")) == content);
     }
+}
+
+#[test]
+fn proc_a_partial_copy_that_cannot_fit_is_given_up_once_another_peer_confirms_its_own() {
+    let (places, mut peers) = cluster(&[&service, &service], |file| {
+        let is_second = file["cluster"]["peer_addresses"].as_array().is_some_and(|others| !others.is_empty());
+        file["ipfs_connector"]["embedded"]["storage_max"] = json!(if is_second { "10MB" } else { "90%" });
+        file["ipfs_connector"]["embedded"]["gc_watermark"] = json!(0);
+    });
+    let content = tree::bytes(1, 15_000_000);
+    let cid = add_at(&peers[0], &places[..1], &content);
+    assert_eq!(peers[0].ctl(&["pin", "add", "--no-status", "--replication", "-1", &cid]).code, 0);
+    until(&peers[1], &["status", "--local", &cid], |status| status.contains("is full"));
+    until(&peers[1], &["pin", "ls", "--size-min", "14MB"], |pins| pins.contains(&cid));
+    let stored = || disk_bytes(places[1].path());
+
+    peers[0].stop();
+    peers[1].ctl(&["ipfs", "gc", "--local"]);
+    assert!(stored() > 2_000_000, "these blocks can be the last ones");
+
+    peers[0] = places[0].start();
+    until(&peers[1], &["ipfs", "gc", "--local"], |_| stored() < 1_000_000);
+    until(&peers[1], &["recover", "--local", &cid], |status| status.contains("given up"));
+    assert!(stored() < 1_000_000 && get(&peers[0], &format!("/ipfs/{cid}")) == content);
 }
 
 #[test]
