@@ -132,6 +132,8 @@ impl Job {
         let text = Some(first(pairs, REQUESTS)).filter(|text| !text.is_empty());
         let entry = text.map(serde_json::from_str).transpose().map_err(|error| format!("invalid requests: {error}"))?;
         let Some(StateEntry::Requests(mut requests)) = entry else { return Ok((None, Vec::new())) };
+        // A tenant has one request: their own, or else one with the options of the line, which satisfy all others.
+        requests.by_owner.retain(|owner, _| self.rpc.tenant().is_none_or(|tenant| tenant == owner));
         // The parts of sharded content live as long as their root.
         let has_ended = |request: &Pin| request.kind == PinType::Data && request.is_expired(self.defaults.now);
         let expired = requests.by_owner.extract_if(.., |_, request| has_ended(request));

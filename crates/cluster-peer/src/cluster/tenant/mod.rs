@@ -19,7 +19,8 @@ use cluster_types::search::PinQuery;
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
 use cluster_types::{
-    Cid, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, PinOptions, Purpose, Requests, StateEntry, TrackerStatus,
+    Cid, Edit, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, PinOptions, Purpose, Requests, StateEntry,
+    TrackerStatus,
 };
 use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -140,7 +141,13 @@ impl Pins for TenantView {
     }
 
     fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
-        self.pins().map_ok(|pins| pins.into_iter().map(StateEntry::Pin).collect()).boxed()
+        let owner = self.owner.clone();
+        let entry = move |pin: Pin| {
+            let mut requests = Requests::default();
+            requests.apply(Edit::Request(owner.clone(), pin));
+            StateEntry::from(requests)
+        };
+        self.pins().map_ok(move |pins| pins.into_iter().map(&entry).collect()).boxed()
     }
 
     fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {

@@ -3,6 +3,7 @@
 mod balancer;
 mod defaults;
 mod dry_runs;
+mod owners;
 mod quotas;
 mod revocation;
 mod routes;

@@ -1,0 +1,27 @@
+//! What is done for one owner of a CID leaves the requests of the others as they are.
+
+use super::{call, cluster};
+
+#[test]
+fn proc_an_export_gives_each_owner_their_own_request_back() {
+    let [member] = cluster("crdt");
+    let [ada, ann, bob] = member.add_team();
+    let cid = member.upload(&ann, "name=hers", b"common");
+    member.upload(&bob, "name=his&expire-in=1h", b"common");
+    member.upload(&ada, "name=ours", b"common");
+    let export = |login| member.ask(login, "GET /allocations?requests=true");
+    let terms = || {
+        let line = export(&ada).one();
+        let requests = line["requests"].as_array().expect("requests").iter();
+        Vec::from_iter(requests.map(|it| [&it["owner"], &it["pin"]["name"], &it["pin"]["expire_at"]].map(Clone::clone)))
+    };
+    let before = terms();
+    let whole = export(&ada).body;
+
+    member.ask(&ann, &format!("DELETE /pins/{cid}")).one();
+    call(member.rest, &ann, "POST /pins", whole).one();
+    assert_eq!(terms(), before);
+
+    call(member.rest, &ada, "POST /pins", export(&bob).body).one();
+    assert_eq!(terms(), before);
+}
