@@ -100,11 +100,10 @@ pub fn outlive(request: &mut Pin, other: &Pin) {
     }
 }
 
-/// Removes the requests that pinning a CID again replaces. If the client `names_copies`, these also apply to the users
-/// of the Pinning Service API, who cannot choose any.
-pub fn replace(requests: &mut Requests, pin: &Pin, names_copies: bool) {
+/// Removes the requests that pinning a CID again replaces. Its copies also apply to the owners that are `following`.
+pub fn replace(requests: &mut Requests, pin: &Pin, following: &[Owner]) {
     requests.by_owner.retain(|owner, _| !owner.is_replaceable());
-    for (_, request) in requests.by_owner.iter_mut().filter(|(owner, _)| names_copies && owner.is_user()) {
+    for (_, request) in requests.by_owner.iter_mut().filter(|(owner, _)| following.contains(owner)) {
         copy_factors(request, pin);
     }
 }

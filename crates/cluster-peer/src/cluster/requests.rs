@@ -148,7 +148,8 @@ impl MainCluster {
         let earliest = if owner.is_followed() { pin.timestamp } else { now };
         let mut pin = self.completed(owner, pin, purpose, existing.as_ref()).await?;
         if replaces {
-            requests::replace(&mut after, &pin, names_copies);
+            let following = if names_copies { self.without_choice(&after)? } else { Vec::new() };
+            requests::replace(&mut after, &pin, &following);
         }
         if !purpose.is_verbatim() {
             pin.timestamp = requests::free_time(&after, owner, earliest);
@@ -157,6 +158,19 @@ impl MainCluster {
         requests::check_size(&after).map_err(invalid)?;
         after.allocations = self.allocate_with(&pin, before, &after).await?;
         Ok(after)
+    }
+
+    /// The owners who cannot choose copies: users of the Pinning Service API, unless they are tenants.
+    fn without_choice(&self, requests: &Requests) -> Result<Vec<Owner>, ClusterError> {
+        blocking(|| {
+            let mut owners = Vec::new();
+            for owner in requests.by_owner.keys().filter(|owner| owner.is_user()) {
+                if self.ledger.rights(owner)?.is_none_or(|rights| !rights.tenant) {
+                    owners.push(owner.clone());
+                }
+            }
+            Ok(owners)
+        })
     }
 
     /// Checks a request, and completes it for its purpose.

@@ -288,8 +288,6 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         Action::Pin(options) => {
             writes[SHARED] = Some(Some(new(options)));
             writes[UPLOADER] = before[UPLOADER].map(|_| None);
-            let user = before[USER].map(|user| changed(user, Options { copies: options.copies, ..Options::default() }));
-            writes[USER] = user.filter(|_| user != before[USER]).map(Some);
         }
         Action::Extend(options) => {
             let extended = |earlier: Request| Request {

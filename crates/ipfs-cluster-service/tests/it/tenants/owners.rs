@@ -25,3 +25,14 @@ fn proc_an_export_gives_each_owner_their_own_request_back() {
     call(member.rest, &ada, "POST /pins", export(&bob).body).one();
     assert_eq!(terms(), before);
 }
+
+#[test]
+fn proc_the_pin_of_another_user_leaves_the_copies_of_a_tenant() {
+    let [member] = cluster("crdt");
+    let [ada, ann, _] = member.add_team();
+    let cid = member.upload(&ann, "replication-min=1&replication-max=3", b"hers");
+
+    member.ask(&ada, &format!("POST /pins/{cid}?replication=1")).one();
+
+    assert_eq!(member.ask(&ann, &format!("GET /allocations/{cid}")).one()["replication_factor_max"], 3);
+}
