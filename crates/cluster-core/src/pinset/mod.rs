@@ -176,7 +176,7 @@ pub fn update(
             pin.options.mode = PinMode::Recursive;
             pin.max_depth = replaced.max_depth;
         }
-        requests::outlive(&mut pin, replaced);
+        requests::succeed(&mut pin, replaced);
     }
     if !request.name.is_empty() {
         pin.options.name.clone_from(&request.name);
