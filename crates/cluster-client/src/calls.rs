@@ -247,6 +247,14 @@ impl Client {
         self.list(Ask::get("/allocations?requests=true".to_owned())).await
     }
 
+    /// As [`export`](Self::export), once the peer has the changes that it has missed.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn export_current(&self) -> Result<Values<StateEntry>, ClientError> {
+        self.list(Ask::get("/allocations?requests=true&current=true".to_owned())).await
+    }
+
     /// As [`allocations`](Self::allocations), but only pins with this name. For `how`, see
     /// [`NameFilter::new`](cluster_types::NameFilter::new). A peer of the reference ignores both, and returns all pins.
     ///

@@ -130,6 +130,8 @@ pub(super) mod search {
 
     pub(crate) const FILTER: Parameter<Text> = text("filter", "Comma-separated pin types or statuses");
     pub(crate) const CIDS: Parameter<Text> = text("cids", "Comma-separated CIDs; if set, `filter` is ignored");
+    pub(crate) const CURRENT: Parameter<Boolean> =
+        flag("current", "Wait for the changes that the peer has missed, and fail if they do not come");
     pub(crate) const REQUESTS: Parameter<Boolean> =
         flag("requests", "List all pins as in an export, with the field `requests`");
     pub(crate) const STATUS: Parameter<Text> =
@@ -172,7 +174,7 @@ pub(super) mod search {
         &COUNT,
     ];
 
-    pub(crate) const PINS: Group = &[&FILTER, &LOCAL, &REQUESTS, &SIZES];
+    pub(crate) const PINS: Group = &[&FILTER, &LOCAL, &REQUESTS, &CURRENT, &SIZES];
     pub(crate) const STATUSES: Group = &[&LOCAL, &FILTER, &CIDS];
 }
 

@@ -4,7 +4,7 @@
 
 use super::answer::{self, Answer};
 use super::parameters::LOCAL;
-use super::parameters::search::{CIDS, FILTER, REQUESTS};
+use super::parameters::search::{CIDS, CURRENT, FILTER, REQUESTS};
 use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
@@ -39,10 +39,13 @@ pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
     let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(FILTER.given(&request.query).unwrap_or_default()) else {
         return bad_request("invalid filter value");
     };
-    let is_export = match REQUESTS.read(&request.query) {
-        Ok(is_export) => is_export,
-        Err(invalid) => return invalid.into(),
+    let (is_export, is_current) = match (REQUESTS.read(&request.query), CURRENT.read(&request.query)) {
+        (Ok(is_export), Ok(is_current)) => (is_export, is_current),
+        (Err(invalid), _) | (_, Err(invalid)) => return invalid.into(),
     };
+    if is_current && let Err(error) = api.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await {
+        return answer::failure(&error);
+    }
     if is_export {
         if !filter.is_all() || search::is_asked(&request.query) {
             return bad_request("requests=true lists the whole pinset: remove the other parameters");

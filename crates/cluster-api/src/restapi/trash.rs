@@ -5,7 +5,7 @@ use super::parameters::trash::{ALL, BEFORE, CID, LIMIT, SINCE, UNTIL, USER};
 use super::query::bad_request;
 use super::service::{ApiRequest, RestApi};
 use crate::common::parameter::{InvalidQuery, Parameter, Text};
-use cluster_component::rpc::{Accounts, RpcError, Target};
+use cluster_component::rpc::{Accounts, Cluster, RpcError, Target};
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{GoDuration, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -35,6 +35,9 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
         Err(invalid) => return invalid.into(),
     };
     let rpc = api.rpc.clone();
+    if let Err(error) = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await {
+        return answer::failure(&error);
+    }
     let cid = choice.query.cid;
     let is_dry_run = request.is_dry_run();
     let restored = choice.entries(api).map_ok(move |removed| {

@@ -172,6 +172,14 @@ pub trait Reports: Send + Sync + 'static {
         self.check_ready()
     }
 
+    /// Returns when this peer has the changes that it has missed, as far as it can know. By default it does not wait.
+    ///
+    /// # Errors
+    /// When they do not come in time.
+    async fn catch_up(&self) -> Result<(), ClusterError> {
+        self.check_pinset()
+    }
+
     /// While this peer waits for its first pinset: itself, and the members that can have it. Otherwise none.
     fn awaited_members(&self) -> Vec<PeerId> {
         Vec::new()

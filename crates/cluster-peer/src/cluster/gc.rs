@@ -1,7 +1,6 @@
 //! Garbage collection over all peers, and what it must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
-use super::readiness::LACKS_PINSET;
 use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use cluster_component::PageStream;
@@ -23,8 +22,6 @@ use std::time::Duration;
 
 /// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
 const UNPINNED_WITHIN: Duration = Duration::from_secs(2);
-/// How long it waits for the pinset. A peer that has just started needs a moment for the changes that it has missed.
-const RECEIVED_WITHIN: Duration = Duration::from_secs(10);
 const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
 
 /// How many roots the daemon is asked for at a time.
@@ -125,7 +122,7 @@ impl MainCluster {
 
     /// Fails while the pins of the daemon lack content that the pinset wants.
     async fn check_collectable(&self) -> Result<(), ClusterError> {
-        self.wait_for_pinset().await?;
+        self.wait_while(Self::lacks_pinset).await?;
         if !self.sharding.audit().await?.missing.is_empty() {
             return Err(ClusterError::NotReady(
                 "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
@@ -135,22 +132,12 @@ impl MainCluster {
         Ok(())
     }
 
-    async fn wait_for_pinset(&self) -> Result<(), ClusterError> {
-        let clock = &*self.parts.clock;
-        let received = async {
-            while self.lacks_pinset() {
-                sleep(clock, LOOKED_FOR_EVERY).await;
-            }
-        };
-        in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
-    }
-
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
     /// not confirm their copies, the pinset from before a cleanup, and uploads whose pins can be on their way. A CID can come
     /// twice.
     pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
-            self.wait_for_pinset().await?;
+            self.wait_while(Self::lacks_pinset).await?;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
             let given_up = self.give_up_partial_copies().await?;

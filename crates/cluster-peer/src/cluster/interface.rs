@@ -10,7 +10,6 @@ use cluster_component::component::{
 };
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker as TrackerRpc;
-use cluster_core::pinset::arrival::Arrival;
 use cluster_core::pinset::sharded;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
@@ -302,7 +301,7 @@ impl Reports for MainCluster {
         if !self.daemon_answers.load(Ordering::Relaxed) {
             return Err(ClusterError::NotReady("the IPFS daemon does not answer"));
         }
-        if self.parts.consensus.is_catching_up() || *self.arrival.borrow() == Arrival::Awaited {
+        if self.is_receiving_pinset() {
             return Err(ClusterError::NotReady("the pinset is still being received from the other peers"));
         }
         // Looks up any CID, which fails if the datastore does. This is cheap, however large the pinset is.
@@ -313,6 +312,12 @@ impl Reports for MainCluster {
     fn check_pinset(&self) -> Result<(), ClusterError> {
         self.check_ready()?;
         if self.lacks_pinset() { Err(ClusterError::NotReady(super::readiness::LACKS_PINSET)) } else { Ok(()) }
+    }
+
+    async fn catch_up(&self) -> Result<(), ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        self.wait_while(Self::is_receiving_pinset).await?;
+        self.check_first_pinset()
     }
 
     fn awaited_members(&self) -> Vec<PeerId> {

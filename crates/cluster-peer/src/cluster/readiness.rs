@@ -31,6 +31,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// How often this peer looks whether what it has heard of is here.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// How long a call waits for the pinset. A peer that has just started needs a moment for the changes that it has missed.
+const RECEIVED_WITHIN: Duration = Duration::from_secs(10);
+
 /// The pauses between two questions to the members.
 const PAUSES: Backoff = Backoff::new(LOOK_EVERY, Duration::from_secs(3));
 
@@ -54,6 +57,22 @@ impl MainCluster {
     /// Whether other members can have pins that this peer has not received since its start.
     pub(super) fn lacks_pinset(&self) -> bool {
         self.arrival.borrow().is_open() || self.parts.consensus.is_catching_up()
+    }
+
+    /// Whether such pins are known to be on their way, or the members have not answered yet.
+    pub(super) fn is_receiving_pinset(&self) -> bool {
+        *self.arrival.borrow() == Arrival::Awaited || self.parts.consensus.is_catching_up()
+    }
+
+    /// Waits for the end of one of these two states.
+    pub(super) async fn wait_while(&self, lacks: fn(&Self) -> bool) -> Result<(), ClusterError> {
+        let clock = &*self.parts.clock;
+        let received = async {
+            while lacks(self) {
+                sleep(clock, LOOK_EVERY).await;
+            }
+        };
+        in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
     }
 
     /// Fails if the pins here can be any small part of the pinset, so that nothing can be said about all of it.

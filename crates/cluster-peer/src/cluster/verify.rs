@@ -67,6 +67,7 @@ impl MainCluster {
 
     /// Asks the members, and the absent peers to which pins are allocated.
     async fn plan_check_of_all(self: &Arc<Self>) -> Result<Plan, ClusterError> {
+        self.wait_while(Self::is_receiving_pinset).await?;
         self.check_first_pinset()?;
         let mut peers = self.all_members().await?;
         peers.extend(self.roster.allocated()?);

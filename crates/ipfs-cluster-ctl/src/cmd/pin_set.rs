@@ -99,6 +99,7 @@ async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTre
     let is_chosen = !parameters.is_empty();
     // Shards change with their root. Without a limit, there is one page.
     parameters.push(("filter".into(), "pin,meta-pin".into()));
+    parameters.push(("current".into(), "true".into()));
     let found = context.client.search(&parameters).await?.results;
     Ok(found.map_ok(|pin| (pin.cid, is_chosen.then(|| Traits::of(&pin)))).try_collect().await?)
 }

@@ -18,7 +18,21 @@ pub(super) fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure
     let client = client(configuration.restapi.as_ref()).doing(doing)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(doing)?;
     runtime.block_on(async {
-        let mut pins = client.export().await.map_err(describe_failure).doing(doing)?;
+        let pins = match client.export_current().await {
+            Err(ClientError::Api { code: 500.., message }) if has_content(file) => {
+                return Err(Failure::new(
+                    doing,
+                    format!("{message} (the file was not replaced: retry, or name a new one)"),
+                ));
+            }
+            // What a peer without a leader has is needed most.
+            Err(ClientError::Api { code: 500.., message }) => {
+                tracing::warn!(reason = message, "the peer may have missed changes, so this export can be outdated");
+                client.export().await
+            }
+            pins => pins,
+        };
+        let mut pins = pins.map_err(describe_failure).doing(doing)?;
         let (mut out, progress) = (Output::open(file)?, export_bar(file));
         let written = async {
             let mut out = progress.watch(&mut out);

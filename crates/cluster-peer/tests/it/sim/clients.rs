@@ -3,7 +3,6 @@
 use super::oracle::{self, Action, Answer, Call, Copies, Life, Options, Request, Rules, SHARED, UPLOADER, USER};
 use super::peer::Peer;
 use super::uploads::{self, SHARD_SIZES, Uploads};
-use cluster_component::component::Accounts as _;
 use cluster_component::component::{Accounts as _, Adder, Pins, Replacement, Successor};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Block, Clock, sleep};

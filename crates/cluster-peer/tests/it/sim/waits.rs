@@ -2,8 +2,9 @@
 //! others.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Peer, setup};
-use cluster_component::component::{Members as _, Pins as _};
+use super::peer::{Peer, Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::{Members as _, Pins as _, Reports as _};
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{DrainOrder, DrainState, Pin, PinOptions};
 use std::time::Duration;
@@ -18,6 +19,26 @@ fn a_pin_right_after_a_restart_waits_for_the_metrics_of_the_others() {
     cluster.change(0, Peer::start);
 
     assert_eq!(cluster.pin(0, 2).allocations.len(), 2);
+}
+
+#[test]
+fn a_peer_that_has_caught_up_after_a_restart_has_the_pins_that_it_has_missed() {
+    for raft in [Some(founded_by(3)), None] {
+        let mut cluster = Cluster::of(3, &Setup { raft, ..setup(-1, -1) });
+        cluster.pin(0, 1);
+        cluster.run(5);
+        cluster.crash(2);
+        cluster.run(30);
+        cluster.pin(0, 2);
+
+        cluster.change(2, Peer::start);
+
+        let pins = cluster.ask(2, |c| async move {
+            c.catch_up().await?;
+            c.count(Default::default()).await
+        });
+        assert_eq!(pins, Ok(2));
+    }
 }
 
 #[test]
