@@ -12,7 +12,6 @@
 
 use super::MainCluster;
 use crate::census::Tally;
-use crate::usage::known;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -153,11 +152,6 @@ impl MainCluster {
         Ok(unconfirmed)
     }
 
-    /// Until then, an upload of a part of the content can have blocks that nobody else has.
-    fn was_ever_complete(&self, cid: &Cid) -> Result<bool, ClusterError> {
-        Ok(self.state.get(cid)?.map_or(Ok(false), |pin| known::was_complete(&*self.state, &pin))?)
-    }
-
     fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
     }
@@ -194,9 +188,7 @@ impl MainCluster {
             for (cid, upload) in rows {
                 if !self.is_allocated_here(cid)? {
                     absent.push(*cid);
-                } else if Duration::from_nanos(now.abs_diff(upload.at)) > TRACKED_WITHIN
-                    && self.was_ever_complete(cid)?
-                {
+                } else if Duration::from_nanos(now.abs_diff(upload.at)) > TRACKED_WITHIN {
                     held.push(*cid);
                 }
             }

@@ -1,7 +1,6 @@
 //! Decides which partial copies a garbage collection removes, because they cannot finish for lack of room.
 
 use super::MainCluster;
-use super::early_uploads::is_upload;
 use crate::census::{Question, all_of};
 use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_types::copies::Counting;
@@ -12,10 +11,10 @@ impl MainCluster {
     pub(super) async fn give_up_partial_copies(&self) -> Result<BTreeSet<Cid>, ClusterError> {
         let unfit = &self.parts.sizes.unfit;
         let mut given_up = BTreeSet::new();
-        for cid in unfit.cids() {
+        for (cid, occasion) in unfit.occasions() {
             match self.stored_pin(cid).await?.filter(|pin| !pin.is_remote_to(&self.parts.rpc.me())) {
                 None => unfit.forget(&cid),
-                Some(pin) if self.is_partial(&pin).await? && self.is_dispensable(&pin).await? => {
+                Some(pin) if self.is_partial(&pin).await? && self.is_dispensable(&pin, occasion).await? => {
                     tracing::info!(%cid, "giving up a partial copy that does not fit");
                     unfit.give_up(&cid, self.parts.clock.now().mono);
                     given_up.insert(cid);
@@ -26,21 +25,21 @@ impl MainCluster {
         Ok(given_up)
     }
 
-    /// Whether the daemon has fetched some of the content, and lacks the rest. An upload has its own proof.
+    /// Whether the daemon has fetched some of the content, and lacks the rest.
     async fn is_partial(&self, pin: &Pin) -> Result<bool, ClusterError> {
         let connector = &self.parts.connector;
-        Ok(!is_upload(&*self.parts.store, &pin.cid)?
-            && connector.has_block(&pin.cid).await == Ok(true)
+        Ok(connector.has_block(&pin.cid).await == Ok(true)
             && matches!(connector.check_stored(pin).await, Err(ConnectorError::NotFound(_))))
     }
 
-    /// Whether another peer has read and hashed all of the content, or none has ever had it.
-    async fn is_dispensable(&self, pin: &Pin) -> Result<bool, ClusterError> {
+    /// Whether another peer has read and hashed all of the content. Without that, these blocks can be the last ones, also
+    /// of content that was never complete: their earlier pins can be gone.
+    async fn is_dispensable(&self, pin: &Pin, occasion: u64) -> Result<bool, ClusterError> {
         let copies = self.copies_of(pin).await?;
         let holders =
             copies.iter().filter(|copy| copy.state.counts(Counting::Staying) && self.roster.is_voter(&copy.peer));
         let asked = all_of(holders.map(|copy| &copy.peer).take(1), &[pin.cid]);
-        let tally = self.census.take(Question::Confirm(0), asked).await;
-        Ok(tally.count(&pin.cid, Counting::Confirmed) > 0 || self.is_awaited(pin).await?)
+        let tally = self.census.take(Question::Confirm(occasion), asked).await;
+        Ok(tally.count(&pin.cid, Counting::Confirmed) > 0)
     }
 }

@@ -19,22 +19,24 @@ const RETRIED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 const GROWN_PART: u64 = 10;
 
 const GIVEN_UP: &str = "no room is left for all of this content, so the peer has given up its partial copy: give the peer \
-                        more space, or unpin something";
+                        more space and restart it, or unpin something";
 
 #[derive(Default)]
 pub(crate) struct Unfit(Mutex<BTreeMap<Cid, Attempts>>);
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Attempts {
-    /// The most free space with which a retry has begun.
+    /// The most free space with which a partial copy that was given up has been fetched again.
     free_bytes: u64,
+    /// Stands for the present partial copy. A confirmation for an earlier one does not count.
+    occasion: u64,
     /// By the steady clock.
     given_up_at: Option<Duration>,
 }
 
 impl Unfit {
-    pub(crate) fn cids(&self) -> Vec<Cid> {
-        self.0.lock().keys().copied().collect()
+    pub(crate) fn occasions(&self) -> Vec<(Cid, u64)> {
+        self.0.lock().iter().map(|(cid, attempts)| (*cid, attempts.occasion)).collect()
     }
 
     pub(crate) fn forget(&self, cid: &Cid) {
@@ -56,10 +58,16 @@ impl Sizes {
         attempt: impl Future<Output = Result<(), ConnectorError>>,
     ) -> Result<(), ConnectorError> {
         let earlier = self.unfit.0.lock().get(&pin.cid).copied();
-        let mut free_bytes = 0;
-        if let Some(earlier) = earlier {
-            free_bytes = self.check_retry(pin, earlier).await?.max(earlier.free_bytes);
-        }
+        let new = |free_bytes| Attempts {
+            free_bytes,
+            occasion: self.clock.now().wall.unix_nanos().cast_unsigned(),
+            given_up_at: None,
+        };
+        let attempts = match earlier {
+            None => new(0),
+            Some(earlier) if earlier.given_up_at.is_none() => earlier,
+            Some(earlier) => new(self.check_retry(pin, earlier).await?.max(earlier.free_bytes)),
+        };
         let fetched = attempt.await;
         let is_full = |error: &ConnectorError| {
             matches!(error, ConnectorError::Full(_)) || error.refusal() == Some(RefusalCause::Full)
@@ -67,7 +75,7 @@ impl Sizes {
         let mut unfit = self.unfit.0.lock();
         unfit.remove(&pin.cid);
         if fetched.as_ref().is_err_and(is_full) && unfit.len() < UNFIT_MAX {
-            unfit.insert(pin.cid, Attempts { free_bytes, given_up_at: None });
+            unfit.insert(pin.cid, attempts);
         }
         fetched
     }
@@ -78,10 +86,8 @@ impl Sizes {
         let free = stat.storage_max.saturating_sub(stat.repo_size);
         let size = known::size(&*self.state, pin).unwrap_or_default();
         let has_grown = free.saturating_sub(earlier.free_bytes) > earlier.free_bytes / GROWN_PART;
-        let can_fit = match size {
-            Some(size) => size <= stat.storage_max && (has_grown || size <= free - free / GROWN_PART),
-            None => has_grown,
-        };
+        // A Kubo can report far more room than its disk has, so the size alone allows no retry.
+        let can_fit = has_grown && size.is_none_or(|size| size <= stat.storage_max);
         let waits = !can_fit && earlier.given_up_at.is_some_and(|at| self.clock.now().mono < at + RETRIED_AFTER);
         // An upload, or another pin, can have brought the blocks.
         if waits && self.connector.check_stored(pin).await.is_err() {
