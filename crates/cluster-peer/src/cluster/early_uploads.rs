@@ -74,12 +74,12 @@ pub fn release_roots(store: &dyn Datastore, cids: &[Cid]) -> Result<(), StoreErr
     store.sync()
 }
 
-/// Undoes [`release_roots`] for a root that is imported again.
+/// Call this for a root that is imported. It stays, also if it was released or uploaded before.
 ///
 /// # Errors
 /// When the store fails.
 pub fn keep_root(store: &dyn Datastore, cid: &Cid) -> Result<(), StoreError> {
-    if store.get(Table::Peer, &key(cid))?.is_none_or(|row| Upload::read(&row) != RELEASED) {
+    if !is_upload(store, cid)? {
         return Ok(());
     }
     let mut batch = Batch::new();
