@@ -484,6 +484,7 @@ impl IpfsConnector for Embedded {
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
+        warnings.extend(self.node.older_warning().await?);
         warnings.extend(self.node.own.denied.warnings());
         if let Some(host) = &self.node.sources.outside
             && host.announces_late().await.map_err(ConnectorError::Unavailable)?

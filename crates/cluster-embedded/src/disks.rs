@@ -92,7 +92,7 @@ pub(crate) fn open_blocks(
     if !changes.is_empty() {
         store.write(changes).and_then(|()| store.sync()).map_err(|error| error.to_string())?;
     }
-    Blockstore::open_on(folders, Arc::clone(store)).map_err(|error| error.to_string())
+    Blockstore::open_on(folders, Some(folder), Arc::clone(store)).map_err(|error| error.to_string())
 }
 
 /// The path of a listed disk that is not mounted. An index that is built without it would lack its blocks.

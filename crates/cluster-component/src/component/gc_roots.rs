@@ -27,14 +27,6 @@ pub trait GcRoots: Send + Sync + 'static {
     /// # Errors
     /// When the pinset cannot be read.
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError>;
-
-    /// Whether there are other members, and all have the same pinset. By default that is not known.
-    ///
-    /// # Errors
-    /// When the members are not known.
-    async fn has_pinset_of_all(&self) -> Result<bool, ClusterError> {
-        Ok(false)
-    }
 }
 
 /// A connector's way to the [`GcRoots`] of its peer. The main component implements them and needs the connector, so they
@@ -68,14 +60,6 @@ impl GcRootsPort {
     /// When that is not known.
     pub async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ConnectorError> {
         self.bound().map_err(not_collected)?.has_pinset_from(time).await.map_err(not_collected)
-    }
-
-    /// See [`GcRoots::has_pinset_of_all`].
-    ///
-    /// # Errors
-    /// When that is not known.
-    pub async fn has_pinset_of_all(&self) -> Result<bool, ConnectorError> {
-        self.bound().map_err(not_collected)?.has_pinset_of_all().await.map_err(not_collected)
     }
 
     fn bound(&self) -> Result<Arc<dyn GcRoots>, ClusterError> {

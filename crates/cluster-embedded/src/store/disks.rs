@@ -64,6 +64,8 @@ pub(super) struct Disk {
 /// The disks. The first is the node's own folder.
 pub(super) struct Disks {
     pub(super) all: Vec<Disk>,
+    /// `None` for a store that belongs to no node.
+    pub(super) node_folder: Option<PathBuf>,
     /// The disk of each segment that is not on the first.
     places: RwLock<HashMap<u32, usize>>,
     refusals: AtomicU64,
@@ -143,7 +145,7 @@ impl Disk {
 }
 
 impl Disks {
-    pub(super) fn new(folders: Vec<Folder>) -> Self {
+    pub(super) fn new(folders: Vec<Folder>, node_folder: Option<PathBuf>) -> Self {
         let disk = |Folder { segments, limits, calls, marker }| {
             let room = Room::new(&segments, limits, calls.clone());
             let is_emptied = limits.most == Size::Bytes(0);
@@ -163,7 +165,12 @@ impl Disks {
             }
             disk
         };
-        Self { all: folders.into_iter().map(disk).collect(), places: RwLock::default(), refusals: AtomicU64::new(0) }
+        Self {
+            all: folders.into_iter().map(disk).collect(),
+            node_folder,
+            places: RwLock::default(),
+            refusals: AtomicU64::new(0),
+        }
     }
 
     /// The number of the disk that has a segment.

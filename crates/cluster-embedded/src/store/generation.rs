@@ -5,10 +5,10 @@
 //! last number of each ID. The file is durable first, so only a disk that has lost changes is behind the index.
 //!
 //! Before that, the index has the number that is about to be written. So a disk is ahead of that only if the datastore is in
-//! an older state, and can lack the pins of its blocks.
+//! an older state, and can lack the pins of its blocks. The node's own folder has such a file only for this.
 
 use super::disks::{Disk, Disks};
-use super::index::Index;
+use super::index::{COMING, Index};
 use super::{BlockError, Blockstore, lock};
 use cluster_component::file::{self, PRIVATE};
 use std::collections::BTreeSet;
@@ -54,12 +54,11 @@ impl Generation {
 
     /// The ID under which the index has the number that is about to be written.
     fn coming_id(&self) -> String {
-        format!("{}/coming", self.id)
+        format!("{}{COMING}", self.id)
     }
 
     fn is_ahead(&self, index: &Index) -> Result<bool, BlockError> {
-        let coming = index.generation(&self.coming_id())?;
-        Ok(coming > 0 && self.number > coming.max(index.generation(&self.id)?))
+        Ok(self.number > index.generation(&self.coming_id())?.max(index.generation(&self.id)?))
     }
 
     fn is_behind(&self, index: &Index) -> Result<bool, BlockError> {
@@ -72,7 +71,7 @@ pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool
     let found = Generation::read(disk).map_err(|error| BlockError::io(&Generation::path(disk), &error))?;
     let is_older = found.as_ref().map_or(Ok(false), |found| found.is_behind(index))?;
     if found.as_ref().map_or(Ok(false), |found| found.is_ahead(index))?
-        && let Some(folder) = disks.all[0].segments.parent()
+        && let Some(folder) = &disks.node_folder
     {
         crate::lost::note_older(folder).map_err(|error| BlockError::io(folder, &error))?;
     }
@@ -82,7 +81,11 @@ pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool
 
 /// Gives up the disks that are in an older state. Call this before their segments are read.
 pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
-    let mut ids = BTreeSet::new();
+    if disks.node_folder.is_some() {
+        // An older state of the own folder is repaired like damage.
+        is_older(disks, &disks.all[0], index)?;
+    }
+    let mut ids = BTreeSet::from_iter(disks.all[0].generation.lock().as_ref().map(|own| own.id.clone()));
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
         match is_older(disks, disk, index) {
             Ok(false) => {}
@@ -103,7 +106,9 @@ impl Blockstore {
     pub(super) fn advance_generations(&self) {
         let mut counted = lock(&self.held_in_generation);
         let held = lock(&self.log).held().to_vec();
-        for (at, disk) in self.disks.all.iter().enumerate().skip(1) {
+        for (at, disk) in
+            self.disks.all.iter().enumerate().skip(usize::from(self.disks.node_folder.is_none() || held[0] == 0))
+        {
             if disk.is_lost() || counted.get(&at) == Some(&held[at]) {
                 continue;
             }

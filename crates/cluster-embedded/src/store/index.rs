@@ -23,6 +23,9 @@ const UNTRACED: &[u8] = b"untraced";
 /// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the ID of a disk, and have its generation.
 const GENERATION: &[u8] = b"generation/";
 
+/// The end of such a key with the generation that is written next. It describes the datastore, so it outlives the index.
+pub(super) const COMING: &str = "/coming";
+
 /// The version of the format.
 const VERSION: u8 = 1;
 
@@ -149,7 +152,9 @@ impl Index {
         let mut batch = Batch::new();
         self.lengths()?.into_keys().for_each(|segment| batch.delete(Table::BlockMeta, length_key(segment)));
         self.store.scan_prefix(Table::BlockMeta, GENERATION, &mut |key, _| {
-            batch.delete(Table::BlockMeta, key.to_vec());
+            if !key.ends_with(COMING.as_bytes()) {
+                batch.delete(Table::BlockMeta, key.to_vec());
+            }
             ControlFlow::Continue(())
         })?;
         batch.delete(Table::BlockMeta, CHECKPOINT);

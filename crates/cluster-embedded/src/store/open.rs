@@ -34,12 +34,21 @@ impl Blockstore {
     /// # Errors
     /// When the folder or the store cannot be used.
     pub fn open(folder: &Path, store: Arc<dyn Datastore>, limits: Limits) -> Result<Self, BlockError> {
-        Self::open_on(vec![Folder { segments: folder.into(), limits, calls: Calls::default(), marker: None }], store)
+        Self::open_on(
+            vec![Folder { segments: folder.into(), limits, calls: Calls::default(), marker: None }],
+            None,
+            store,
+        )
     }
 
     /// As [`open`](Self::open), with further disks after the first folder. If one of those fails, the others are used.
-    pub(crate) fn open_on(folders: Vec<Folder>, store: Arc<dyn Datastore>) -> Result<Self, BlockError> {
-        let (disks, index) = (Arc::new(Disks::new(folders)), Index::new(store));
+    pub(crate) fn open_on(
+        folders: Vec<Folder>,
+        node_folder: Option<&Path>,
+        store: Arc<dyn Datastore>,
+    ) -> Result<Self, BlockError> {
+        let disks = Arc::new(Disks::new(folders, node_folder.map(Into::into)));
+        let index = Index::new(store);
         let own = &disks.all[0].segments;
         DirBuilder::new().recursive(true).mode(0o700).create(own).map_err(|e| BlockError::io(own, &e))?;
         generation::check(&disks, &index)?;

@@ -367,12 +367,6 @@ impl GcRoots for MainCluster {
         Ok(self.give_up_partial_copies().await?.into_iter().collect())
     }
 
-    async fn has_pinset_of_all(&self) -> Result<bool, ClusterError> {
-        let mut others = self.roster.voters().await?;
-        others.remove(&self.parts.rpc.me());
-        Ok(!others.is_empty() && self.have_same_pinset(others).await)
-    }
-
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
         self.is_pinset_back(time).await
     }

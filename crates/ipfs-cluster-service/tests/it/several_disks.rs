@@ -109,35 +109,39 @@ fn proc_a_partial_copy_that_cannot_fit_is_given_up_once_another_peer_confirms_it
 }
 
 #[test]
-fn proc_a_peer_whose_folder_is_older_than_its_disk_collects_nothing() {
+fn proc_a_peer_whose_datastore_is_older_than_its_blocks_collects_nothing() {
+    for has_disk in [true, false] {
+        roll_datastore_back(has_disk);
+    }
+}
+
+fn roll_datastore_back(has_disk: bool) {
     let [disk, snapshot] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     let places = [Place::new(&["--embedded"], "127.0.0.1")];
     places[0].configure(&[], |file| {
-        file["ipfs_connector"]["embedded"]["storage_max"] = json!("0");
-        file["ipfs_connector"]["embedded"]["disks"] = json!([{"path": disk.path(), "capacity": "30MB"}]);
+        if has_disk {
+            file["ipfs_connector"]["embedded"]["storage_max"] = json!("0");
+            file["ipfs_connector"]["embedded"]["disks"] = json!([{"path": disk.path(), "capacity": "30MB"}]);
+        }
     });
     let add_and_stop = |seed| {
         let mut peer = places[0].start();
         let cid = add_at(&peer, &places, &tree::bytes(seed, 1_000));
-        assert!(!format!("{:?}", peer.ctl(&["ipfs", "gc"])).contains("pins-lost"));
+        assert!(!format!("{:?}", peer.ctl(&["ipfs", "gc"])).contains("pins-older"));
         peer.stop();
         cid
     };
     add_and_stop(1);
-    let older = snapshot.path().join("folder");
-    assert!(
-        std::process::Command::new("cp")
-            .arg("-a")
-            .args([places[0].path(), &older])
-            .status()
-            .expect("cp runs")
-            .success()
-    );
+    let older = snapshot.path().join("fjall");
+    let datastore = places[0].path().join("fjall");
+    assert!(std::process::Command::new("cp").arg("-a").args([&datastore, &older]).status().expect("cp runs").success());
     let later = add_and_stop(2);
 
-    let peer = crate::peer::Peer::start(&older);
+    std::fs::remove_dir_all(&datastore).and_then(|()| std::fs::rename(&older, &datastore)).expect("replaced");
+    let peer = places[0].start();
 
-    assert!(format!("{:?}", peer.ctl(&["ipfs", "gc"])).contains("pins-lost"));
+    assert!(peer.ctl(&["health"]).stdout.contains("pins-older"));
+    assert!(format!("{:?}", peer.ctl(&["ipfs", "gc"])).contains("pins-older"));
     assert_eq!(peer.ctl(&["pin", "add", "--wait", &later]).code, 0);
     assert!(get(&peer, &format!("/ipfs/{later}")) == tree::bytes(2, 1_000));
 }
