@@ -3,6 +3,7 @@
 use super::MainCluster;
 use crate::census::{Asked, Question};
 use crate::former::{self, List};
+use crate::pintracker::Held;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -139,7 +140,7 @@ impl MainCluster {
         let lists = async move {
             self.wait_while(Self::lacks_pinset).await?;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
-            let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
+            let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
             let given_up = self.give_up_partial_copies().await?;
             let lacking = lacking
                 .map_ok(move |pins| pins.iter().map(|pin| pin.cid).filter(|cid| !given_up.contains(cid)).collect());
@@ -157,6 +158,16 @@ impl MainCluster {
             Ok::<_, ClusterError>(lists.chain(stream::once(ready(Ok(unpinned)))))
         };
         stream::once(lists).try_flatten().boxed()
+    }
+
+    /// The pins of this peer that its daemon does not list now. The tracker notices only later that a daemon has lost one.
+    async fn unheld(&self) -> PageStream<Pin, ClusterError> {
+        let held = Held::of(Arc::clone(&self.parts.connector)).await;
+        let without_held = move |mut pins: Vec<Pin>| {
+            pins.retain(|pin| !held.as_ref().is_ok_and(|held| held.has(pin)));
+            pins
+        };
+        self.planner.wanted_at(self.parts.rpc.me()).map_ok(without_held).boxed()
     }
 
     /// The roots of these pins, and of the versions that they replace, that can be the only copy.

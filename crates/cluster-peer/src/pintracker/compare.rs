@@ -5,6 +5,7 @@ use super::scans::BothScans;
 use super::share::OwnShare;
 use super::shell::TrackerShell;
 use cluster_component::PageStream;
+use cluster_component::component::IpfsConnector;
 use cluster_component::errors::{ConnectorError, StateError, TrackerError};
 use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, Event, is_news, stands_as};
@@ -23,6 +24,8 @@ const LARGE_LIST: usize = 1_000_000;
 
 /// The multihash code of a CID that contains its data.
 const INLINED: u64 = 0;
+
+const ROOTS: [IpfsPinStatus; 2] = [IpfsPinStatus::Recursive, IpfsPinStatus::Direct];
 
 impl TrackerShell {
     /// As [`try_compare_with_pinset`](Self::try_compare_with_pinset). Returns whether it could compare all pins.
@@ -94,9 +97,8 @@ impl TrackerShell {
     }
 
     async fn held_by_daemon(&self) -> Result<Held, ConnectorError> {
-        let kinds = [IpfsPinStatus::Recursive, IpfsPinStatus::Direct];
         let since = self.now();
-        Held::read(Arc::clone(&self.parts.connector).pin_ls(&kinds), since, (LARGE_LIST, &self.large_list)).await
+        Held::read(Arc::clone(&self.parts.connector).pin_ls(&ROOTS), since, (LARGE_LIST, &self.large_list)).await
     }
 
     /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the
@@ -180,7 +182,7 @@ pub(super) fn log_uncompared(error: &dyn std::fmt::Display) {
 
 /// What the daemon has pinned. Of each CID only a hash of eight bytes is kept, so that a million pins take little
 /// memory. Among 100 million pins, a lost one is taken for another with a chance of 1 in 10^11.
-struct Held {
+pub(crate) struct Held {
     /// The time before the daemon was asked.
     since: Timestamp,
     /// Sorted. A tree would take half as much again.
@@ -190,6 +192,11 @@ struct Held {
 }
 
 impl Held {
+    /// Asks a daemon, for a caller that has no rows to compare.
+    pub(crate) async fn of(connector: Arc<dyn IpfsConnector>) -> Result<Self, ConnectorError> {
+        Self::read(connector.pin_ls(&ROOTS), Timestamp::ZERO, (usize::MAX, &Arc::new(Semaphore::new(1)))).await
+    }
+
     /// Reads a list. Beyond `most` pins, it waits for its turn.
     async fn read(
         mut pages: PageStream<IpfsPin, ConnectorError>,
@@ -208,7 +215,7 @@ impl Held {
     }
 
     /// Whether the daemon has pinned all that this pin needs.
-    fn has(&self, pin: &Pin) -> bool {
+    pub(crate) fn has(&self, pin: &Pin) -> bool {
         let held = |status: IpfsPinStatus| {
             status.satisfies(pin.max_depth)
                 && self.items.binary_search(&fingerprint(&pin.cid, status == IpfsPinStatus::Direct)).is_ok()

@@ -28,6 +28,7 @@ mod share;
 pub mod shell;
 pub mod stateless;
 
+pub(crate) use self::compare::Held;
 pub use config::{MapTrackerConfig, StatelessConfig};
 pub use maptracker::maptracker;
 pub use shell::{Parts, TrackerComponent};

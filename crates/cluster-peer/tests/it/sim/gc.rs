@@ -4,13 +4,13 @@ use super::cluster::Cluster;
 use super::embedded::file;
 use super::peer::{Setup, setup};
 use super::replacements::moving;
-use cluster_component::component::{Copies as _, IpfsConnector, Members as _, Pins as _};
+use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{Cid, DrainOrder, DrainState, Edit, Owner, Pin, PinOptions, Purpose};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 
 fn root(number: u8) -> Cid {
@@ -47,6 +47,17 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
     cluster.run(120);
     collect(&cluster);
     assert_eq!(has_them(&cluster), [Some(false), Some(true)]);
+}
+
+#[test]
+fn a_collection_keeps_a_pin_that_the_daemon_has_just_lost() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    let [lost, _held] = [1, 2].map(|item| cluster.pin(0, item).cid);
+    cluster.run(30);
+
+    cluster.peers[0].daemon.world().pins.remove(&lost);
+
+    assert_eq!(cluster.ask(0, |c| c.roots().try_concat()), Ok(vec![lost]));
 }
 
 /// Two embedded peers that hold the files 0 and 1, each for a user of its own. Nobody has the other files.
