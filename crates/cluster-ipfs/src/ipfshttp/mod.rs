@@ -375,6 +375,10 @@ impl IpfsConnector for IpfsHttp {
         self.verify_pin(pin, pace, None).await
     }
 
+    async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
+        Ok(self.refused_checks().await)
+    }
+
     fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
         Some(Arc::new(verify::Pass::new(self)))
     }

@@ -25,6 +25,9 @@ const LARGE_BYTES: usize = 512 << 10;
 const HIDDEN: &str =
     "the IPFS daemon does not let this peer read blocks: allow /api/v0/block/get there, or at its proxy";
 
+/// The commands that show whether a copy still exists, with arguments for which they read nothing: the CID is empty.
+const CHECKS: [(&str, &str); 2] = [("pin/ls", "arg=bafkqaaa&type=direct"), ("block/get", "arg=bafkqaaa&offline=true")];
+
 /// What the daemon has of a block.
 #[derive(Debug)]
 pub(super) enum Stored {
@@ -103,6 +106,19 @@ impl IpfsHttp {
             _ => {}
         }
         Ok(verified)
+    }
+
+    /// A warning for each of [`CHECKS`] that does not reach the daemon's commands. Its ping shows a daemon that is down.
+    pub(super) async fn refused_checks(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (command, arguments) in CHECKS {
+            if let Err(error) = self.daemon.call(&format!("{command}?{arguments}"), self.timeout()).await
+                && matches!(error.refusal(), Some(RefusalCause::Forbidden | RefusalCause::Other))
+            {
+                warnings.push(format!("lost copies go unnoticed, because the IPFS daemon or its proxy refuses /api/v0/{command}: allow it ({error})"));
+            }
+        }
+        warnings
     }
 
     /// Reads a block without the network.

@@ -221,6 +221,18 @@ async fn a_copy_whose_blocks_the_daemon_refuses_is_neither_checked_nor_damaged()
 }
 
 #[tokio::test]
+async fn a_daemon_that_refuses_to_show_its_pins_is_reported() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    assert_eq!(connector.warnings().await, Ok(Vec::new()));
+
+    let refusal = Scripted { status: 403, headers: Vec::new(), body: "Forbidden".into() };
+    kubo.world().scripted.insert("POST /api/v0/pin/ls?arg=bafkqaaa&type=direct".into(), refusal);
+
+    assert!(connector.warnings().await.expect("asked").concat().contains("refuses /api/v0/pin/ls"));
+}
+
+#[tokio::test]
 async fn a_replaced_daemon_is_reported_as_damage() {
     let (kubo, clock) = (FakeKubo::start(), Arc::new(ManualClock::default()));
     let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };

@@ -42,7 +42,7 @@ impl Health {
                 let advice = "requests skip it until it does: check its process and its network";
                 add(ProblemKind::MemberSilent, format!("{name} does not answer, and {advice}"));
             } else if facts.of(&peer).reach != Reach::Up && self.matters(&peer)? {
-                let advice = "its copies do not count until the daemon is started again";
+                let advice = "its copies do not count until the daemon runs, and accepts the requests of its peer";
                 add(ProblemKind::DaemonDown, format!("the IPFS daemon of {name} does not answer: {advice}"));
             } else if uncompared.contains(&peer) && self.matters(&peer)? {
                 add(ProblemKind::NoEvidence, format!("cannot compare the pinset with that of {name}: see its log"));
