@@ -9,7 +9,7 @@ use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
-use crate::walk::Walk;
+use crate::walk::{Walk, replaced_by};
 use bytes::Bytes;
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Cid, Pin, PinType, StateEntry};
@@ -145,7 +145,13 @@ impl<S: Source> Creation<'_, S> {
         let unreadable = || Error::Scratch(io::Error::other("a line of the pinset cannot be read back"));
         let entry = manifest::parse_line(&line).ok_or_else(unreadable)?;
         let pin = entry.clone().into_pin().ok_or_else(unreadable)?;
-        match self.save_content(packer, &pin).await? {
+        let lack = self.save_content(packer, &pin).await?;
+        if let Some(old) = replaced_by(&pin).filter(|_| lack.is_some())
+            && let Some(lack) = self.save_content(packer, &old).await?
+        {
+            self.job.note(format!("{}, which {} replaces, lacks content too: {lack}", old.cid, pin.cid)).await;
+        }
+        match lack {
             None => {
                 self.job.count(|totals| totals.pins += 1);
                 self.whole.add(&entry)?;

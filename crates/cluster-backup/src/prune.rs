@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::manifest::{self, INCOMPLETE, PINS, Stored};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::table::Table;
-use crate::walk::Walk;
+use crate::walk::{Walk, replaced_by};
 use crate::{index, pack, retired};
 use cluster_types::StateEntry;
 use cluster_types::backup::{BackupReport, BackupState};
@@ -79,7 +79,10 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     for backup in backups {
         backup.check_manifest()?;
         for file in backup.files(PINS) {
-            for pin in backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin) {
+            let pins = backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin);
+            let with_replaced =
+                |pin| replaced_by(&pin).filter(|_| file.starts_with(INCOMPLETE)).into_iter().chain([pin]);
+            for pin in pins.flat_map(with_replaced) {
                 let key = Walk::key(&pin);
                 if whole.get(&key)?.is_some() {
                     continue;

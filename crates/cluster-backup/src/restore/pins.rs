@@ -6,6 +6,7 @@ use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::walk::replaced_by;
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
@@ -180,6 +181,9 @@ impl Restorer<'_> {
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
         drop(claim);
+        if let Some(old) = replaced_by(pin).filter(|_| lack.is_some()) {
+            send(&mut Reader::new(self.job, self.catalog, &old), &mut *ingest).await?;
+        }
         ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;

@@ -181,15 +181,21 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     let folder = tempfile::tempdir().expect("a folder");
     let first = Cluster::start("crdt", 1, &in_folder(folder.path()));
     let files = first.add(1, 1_000, "--name=kept");
-    first.ctl(0, &format!("pin add --no-status {UNKNOWN}"));
+    let replaced = first.add(2, 1_000_000, "--name=replaced");
+    first.ctl(0, &format!("pin update --no-status {} {UNKNOWN}", cid_of(&replaced)));
+    first.ctl(0, &format!("pin rm {}", cid_of(&replaced)));
     until(&first.peers[0], &["health"], |health| health.contains("degraded"));
     first.ctl(0, "backup create");
+    first.ctl(0, "backup prune --keep 1");
     let second = Cluster::start("crdt", 1, &in_folder(folder.path()));
 
     let restored = super::expect(0, second.peers[0].ctl(&["backup", "restore"]));
 
     assert!(format!("{restored:?}").contains("had never arrived"), "{restored:?}");
     until(&second.peers[0], &["backup", "create"], |made| made.contains("| complete | 2 pins"));
+    second.ctl(0, "ipfs gc");
+    second.ctl(0, &format!("pin add --no-status {}", cid_of(&replaced)));
     second.ctl(0, &format!("pin rm {UNKNOWN}"));
     second.compare(&files);
+    second.compare(&replaced);
 }
