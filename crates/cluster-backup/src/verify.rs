@@ -1,6 +1,7 @@
 //! Reads and hashes every object, and checks that each backup has all blocks of its pins. A damaged pack is retired, so
 //! that the next backup uploads its blocks again.
 
+use crate::bucket::Listed;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::index::{self, Entry};
@@ -12,6 +13,7 @@ use crate::{pack, retired};
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Pin, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
 
 /// Each of them is in memory.
 const PACKS_AT_ONCE: usize = 3;
@@ -34,8 +36,8 @@ pub(crate) async fn run(job: &Job) -> Result<()> {
     Ok(())
 }
 
-/// Returns a catalog of the good blocks.
-async fn check_packs(job: &Job) -> Result<Catalog> {
+/// Returns the packs, and reports those that are missing.
+pub(crate) async fn list_packs(job: &Job) -> Result<BTreeMap<String, Listed>> {
     let indexes = pack::list(&job.bucket, index::FOLDER, index::SUFFIX).await?;
     let packs = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
     for name in indexes.keys().filter(|name| !packs.contains_key(*name)) {
@@ -44,6 +46,12 @@ async fn check_packs(job: &Job) -> Result<Catalog> {
             job.object_damaged(pack::path(name), "is missing").await;
         }
     }
+    Ok(packs)
+}
+
+/// Returns a catalog of the good blocks.
+async fn check_packs(job: &Job) -> Result<Catalog> {
+    let packs = list_packs(job).await?;
     let catalog = Catalog::empty(job)?;
     let check = async |(name, listed): (String, _)| check_pack(job, &name).await.map(|good| (name, listed, good));
     let mut checked = stream::iter(packs).map(check).buffered(PACKS_AT_ONCE);

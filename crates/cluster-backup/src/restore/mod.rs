@@ -15,6 +15,7 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::manifest::{self, PINS, Stored};
+use crate::verify;
 use cluster_component::component::Adder;
 use cluster_component::rpc::Rpc;
 use cluster_types::backup::{BackupReport, RestoreOrder};
@@ -44,6 +45,10 @@ pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &Restore
             has_match = true;
         });
         let is_awaited = backup.has_only_awaited(file);
+        if is_awaited {
+            // Otherwise the blocks of a missing pack would pass for ones that never arrived.
+            verify::list_packs(job).await?;
+        }
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
         current
             .map(Ok)

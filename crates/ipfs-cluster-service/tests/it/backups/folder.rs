@@ -198,4 +198,7 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     second.ctl(0, &format!("pin rm {UNKNOWN}"));
     second.compare(&files);
     second.compare(&replaced);
+
+    fs::remove_dir_all(folder.path().join("packs")).expect("removed");
+    second.ctl(3, &format!("backup restore {UNKNOWN}"));
 }
