@@ -48,7 +48,8 @@ impl MainCluster {
         let kept = existing.clone().and_then(|root| requests::kept(root, asked, order.purpose, now));
         let asked = kept.as_ref().unwrap_or(asked);
         if let Some(root) = existing.as_ref().filter(|existing| *existing == asked) {
-            return Ok(Change::none(self.checked_root(root.clone(), None).await?));
+            // It is written all the same, so that it outlives a removal which this peer has not received yet.
+            return Ok(Change::shared(root.clone(), self.checked_root(root.clone(), None).await?));
         }
         let mut pin = sharded::root(asked.cid, list, &asked.options);
         pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;

@@ -100,6 +100,29 @@ impl Sharded {
 }
 
 #[test]
+fn a_root_that_is_restored_outlives_a_removal_that_its_peer_has_missed() {
+    for purpose in [Purpose::Extend, Purpose::Missing] {
+        let world = Sharded::with(&[1]);
+        let cluster = &world.cluster;
+        let order = ShardedOrder {
+            root: world.pins()[&root(1)].clone(),
+            parts: Arc::default(),
+            hold: None,
+            uploader: None,
+            purpose,
+        };
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+        assert!(world.unpin(root(1)));
+
+        cluster.ask(2, |c| async move { c.pin_sharded(order).await }).expect("restored");
+
+        cluster.net.heal();
+        cluster.run(300);
+        assert!(world.pins().contains_key(&root(1)) && world.is_in_order());
+    }
+}
+
+#[test]
 fn the_shards_of_an_upload_stay_while_its_peer_is_away_and_end_when_it_returns() {
     let mut world = Sharded::with(&[1]);
     let before = world.pins();
