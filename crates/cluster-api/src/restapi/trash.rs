@@ -8,7 +8,7 @@ use crate::common::parameter::{InvalidQuery, Parameter, Text};
 use cluster_component::rpc::{Accounts, Cluster, RpcError, Target};
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{GoDuration, Timestamp};
-use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryReadyChunksError, TryStreamExt};
 use http::StatusCode;
 
 /// How many pins are restored at a time. Each asks its holders, and they share a sync.
@@ -35,16 +35,16 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
         Err(invalid) => return invalid.into(),
     };
     let rpc = api.rpc.clone();
-    if let Err(error) = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await {
-        return answer::failure(&error);
-    }
     let cid = choice.query.cid;
+    // A peer that can have missed removals restores those that it knows, and then fails.
+    let behind = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await.err().filter(|_| cid.is_none());
     let is_dry_run = request.is_dry_run();
     let restored = choice.entries(api).map_ok(move |removed| {
         let rpc = rpc.clone();
         async move { rpc.call::<Accounts::Restore>(Target::Local, (removed, is_dry_run)).await }
     });
-    match (lines(restored.try_buffered(RESTORED_AT_ONCE).boxed(), request).await, cid) {
+    let restored = restored.try_buffered(RESTORED_AT_ONCE).chain(stream::iter(behind.map(Err)));
+    match (lines(restored.boxed(), request).await, cid) {
         (answer, Some(cid)) if answer.status() == StatusCode::NO_CONTENT => answer::error(
             StatusCode::NOT_FOUND,
             format!("{cid} is not in the trash of this peer: it is still pinned, or was not removed lately"),
@@ -57,7 +57,14 @@ async fn lines<T: serde::Serialize + Send + 'static>(
     items: BoxStream<'static, Result<T, RpcError>>,
     request: &ApiRequest,
 ) -> Answer {
-    let pages = items.ready_chunks(RESTORED_AT_ONCE).map(Result::from_iter).boxed();
+    let pages = items
+        .try_ready_chunks(RESTORED_AT_ONCE)
+        .flat_map(|chunk| match chunk {
+            Ok(page) => stream::iter(vec![Ok(page)]),
+            Err(TryReadyChunksError(page, error)) if page.is_empty() => stream::iter(vec![Err(error)]),
+            Err(TryReadyChunksError(page, error)) => stream::iter(vec![Ok(page), Err(error)]),
+        })
+        .boxed();
     answer::stream(pages, request.takes_trailers, |item, out| out.extend(answer::line(item))).await
 }
 

@@ -315,9 +315,7 @@ impl Reports for MainCluster {
     }
 
     async fn catch_up(&self) -> Result<(), ClusterError> {
-        self.parts.consensus.wait_for_sync().await?;
-        self.wait_while(Self::is_receiving_pinset).await?;
-        self.check_first_pinset()
+        self.await_missed_changes().await
     }
 
     fn awaited_members(&self) -> Vec<PeerId> {

@@ -75,6 +75,19 @@ impl MainCluster {
         in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
     }
 
+    /// Call this before it counts that the pinset lacks something.
+    pub(super) async fn await_missed_changes(&self) -> Result<(), ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        if self.parts.consensus.leadership() == Leadership::EveryPeer && !self.planner.hears_half().await? {
+            return Err(ClusterError::NotReady(
+                "most members do not answer, so this peer can lack changes of the pinset: start them, or remove those that \
+                 are gone with `ipfs-cluster-ctl peers rm`",
+            ));
+        }
+        self.wait_while(Self::is_receiving_pinset).await?;
+        self.check_first_pinset()
+    }
+
     /// Fails if the pins here can be any small part of the pinset, so that nothing can be said about all of it.
     pub(super) fn check_first_pinset(&self) -> Result<(), ClusterError> {
         let is_awaited = self.awaited.lock().is_some();

@@ -16,11 +16,17 @@ const CHANGES_AT_ONCE: usize = 16;
 
 const DOING: &str = "reading the change";
 
+struct Chosen {
+    cids: BTreeMap<Cid, Option<Traits>>,
+    /// Why the search can have missed pins. The others are changed all the same.
+    behind: Option<String>,
+}
+
 pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> {
     let (client, change) = (&context.client, change(&args)?);
-    let cids = match args.cids.is_empty() {
+    let Chosen { cids, behind } = match args.cids.is_empty() {
         true => find(context, *args.conditions, args.all).await?,
-        false => args.cids.into_iter().map(|cid| (cid, None)).collect(),
+        false => Chosen { cids: args.cids.into_iter().map(|cid| (cid, None)).collect(), behind: None },
     };
     let apply = async |(cid, expected)| {
         let mut change = change.clone();
@@ -44,6 +50,9 @@ pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> 
         }
     }
     eprintln!("{} {outcome}, {failed} failed", human::count(done, "pin"));
+    if let Some(reason) = behind {
+        return Err(Failure::local("finding all pins that match", reason));
+    }
     if failed == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
 }
 
@@ -76,7 +85,7 @@ fn expiry(text: &str) -> Result<Timestamp, Failure> {
 
 /// The search ends before the first change, which could move a pin within its results. Each pin comes with what it
 /// was chosen by, so that the peer refuses the change if it is another pin by then.
-async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTreeMap<Cid, Option<Traits>>, Failure> {
+async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<Chosen, Failure> {
     let flags = Search {
         name: conditions.name,
         how: conditions.how,
@@ -99,7 +108,11 @@ async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTre
     let is_chosen = !parameters.is_empty();
     // Shards change with their root. Without a limit, there is one page.
     parameters.push(("filter".into(), "pin,meta-pin".into()));
-    parameters.push(("current".into(), "true".into()));
-    let found = context.client.search(&parameters).await?.results;
-    Ok(found.map_ok(|pin| (pin.cid, is_chosen.then(|| Traits::of(&pin)))).try_collect().await?)
+    let current = [&parameters[..], &[("current".into(), "true".into())]].concat();
+    let (page, behind) = match context.client.search(&current).await {
+        Err(ClientError::Api { code: 500.., message }) => (context.client.search(&parameters).await?, Some(message)),
+        page => (page?, None),
+    };
+    let cids = page.results.map_ok(|pin| (pin.cid, is_chosen.then(|| Traits::of(&pin)))).try_collect().await?;
+    Ok(Chosen { cids, behind })
 }

@@ -124,7 +124,13 @@ impl MainCluster {
         let Some(name) = followed_path(path) else {
             return self.log_unpin(&self.parts.connector.resolve(path).await?).await;
         };
-        if let Some(latest) = self.find_versions(&name).await? {
+        let mut latest = self.find_versions(&name).await?;
+        if latest.is_none() {
+            // Otherwise this would remove the requests of others for the content of a name that is followed.
+            self.await_missed_changes().await?;
+            latest = self.find_versions(&name).await?;
+        }
+        if let Some(latest) = latest {
             // The versions are read after the record is written, and a lookup reads the record after its version.
             // So one of the two removes a version that this peer makes meanwhile.
             let seen = identities(&self.followed.versions(&name)?);

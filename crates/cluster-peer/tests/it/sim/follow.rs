@@ -119,6 +119,20 @@ fn a_name_that_cannot_be_resolved_keeps_its_pin_and_is_reported() {
 }
 
 #[test]
+fn a_peer_that_has_missed_the_start_of_a_name_does_not_unpin_its_content() {
+    let cluster = Cluster::of(3, &setup(2, 2));
+    cluster.pin(0, 1);
+    cluster.run(30);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    point(&cluster, &[0, 1, 2], 1);
+    follow_at(&cluster, 1, 1, Timestamp::ZERO);
+
+    let refused = cluster.ask(2, |c| async move { c.unpin_path(PATH).await });
+
+    assert!(matches!(refused, Err(ClusterError::NotReady(_))) && cluster.stored(2, 1).is_some(), "{refused:?}");
+}
+
+#[test]
 fn a_peer_that_was_cut_off_does_not_follow_a_removed_name_again() {
     for is_by_cid in [false, true] {
         let cluster = following();
