@@ -132,6 +132,7 @@ impl Job {
         let text = Some(first(pairs, REQUESTS)).filter(|text| !text.is_empty());
         let entry = text.map(serde_json::from_str).transpose().map_err(|error| format!("invalid requests: {error}"))?;
         let Some(StateEntry::Requests(mut requests)) = entry else { return Ok((None, Vec::new())) };
+        let owners = requests.by_owner.len();
         // A tenant has one request: their own, or else one with the options of the line, which satisfy all others.
         requests.by_owner.retain(|owner, _| self.rpc.tenant().is_none_or(|tenant| tenant == owner));
         // The parts of sharded content live as long as their root.
@@ -139,7 +140,9 @@ impl Job {
         let expired = requests.by_owner.extract_if(.., |_, request| has_ended(request));
         let expired = Vec::from_iter(expired.map(|(owner, _)| owner));
         // Without a request, the options of the line count. They have expired too, unless the user has changed them.
-        if requests.by_owner.is_empty() && (expired.is_empty() || self.purpose != Purpose::Extend) {
+        if requests.by_owner.is_empty()
+            && (expired.is_empty() || expired.len() == owners && self.purpose != Purpose::Extend)
+        {
             return Ok((None, Vec::new()));
         }
         Ok((Some(requests), expired))

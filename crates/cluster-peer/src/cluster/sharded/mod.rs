@@ -42,7 +42,7 @@ impl MainCluster {
         let asked = &order.root;
         let list = asked.reference.ok_or_else(|| ClusterError::Invalid("a meta-pin needs its reference".into()))?;
         if order.uploader.is_none() && existing.as_ref().is_some_and(|existing| existing.reference != Some(list)) {
-            return Err(ClusterError::Invalid("this content is already pinned, as a whole or in other shards".into()));
+            return Err(ClusterError::Invalid("this content is already pinned, as a whole or in other shards (change that pin with `pin set`, or unpin it first)".into()));
         }
         let now = self.parts.clock.now().wall;
         let kept = existing.clone().and_then(|root| requests::kept(root, asked, order.purpose, now));
