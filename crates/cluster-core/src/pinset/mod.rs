@@ -153,7 +153,7 @@ fn check_type(pin: &Pin) -> Result<(), Refusal> {
 }
 
 /// The pin that `pin update` creates: a copy of the existing pin, with the name and the expiry time of the request if
-/// it has them. What it copies does not weaken the pin `at_target` that it replaces.
+/// it has them. What it copies shortens neither the life nor the depth of the pin `at_target` that it replaces.
 ///
 /// # Errors
 /// When pins of this type cannot be updated.
@@ -176,7 +176,7 @@ pub fn update(
             pin.options.mode = PinMode::Recursive;
             pin.max_depth = replaced.max_depth;
         }
-        requests::succeed(&mut pin, replaced);
+        requests::outlive(&mut pin, replaced);
     }
     if !request.name.is_empty() {
         pin.options.name.clone_from(&request.name);

@@ -55,18 +55,6 @@ pub fn raise(request: &mut Pin, other: &Pin) {
     }
 }
 
-/// Gives a successor at least the life and the copies of the request that its CID has already. With more copies, it needs
-/// other peers than those of its predecessor.
-pub fn succeed(successor: &mut Pin, replaced: &Pin) {
-    let factors = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
-    let before = factors(successor);
-    raise_copies(successor, replaced);
-    outlive(successor, replaced);
-    if factors(successor) != before {
-        successor.allocations.clear();
-    }
-}
-
 /// Raises each factor by itself. Those of `other` can be 0, if its client has left them out.
 fn raise_copies(request: &mut Pin, other: &Pin) {
     let (min, max) = match (other.options.replication_factor_min, other.options.replication_factor_max) {

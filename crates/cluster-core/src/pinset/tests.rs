@@ -141,13 +141,3 @@ fn an_extended_request_keeps_the_greater_of_each_factor_and_its_kind() {
     }
     assert_eq!(extended(Pin { kind: PinType::Meta, ..with((1, 1)) }, (2, 2)), None);
 }
-
-#[test]
-fn an_update_keeps_the_copies_that_its_target_has() {
-    let source = Pin { allocations: vec![cluster_types::PeerId::random()], ..pin(1, 1) };
-
-    let updated = update(&source, source.cid, Some(&pin(2, 3)), &PinOptions::default(), now()).expect("updated");
-
-    let PinOptions { replication_factor_min, replication_factor_max, .. } = updated.options;
-    assert_eq!((replication_factor_min, replication_factor_max, updated.allocations), (2, 3, vec![]));
-}

@@ -192,7 +192,7 @@ impl MainCluster {
             _ if purpose.is_verbatim() => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
             (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
             (Purpose::Successor(old), _) if old != pin.cid => {
-                existing.into_iter().for_each(|replaced| requests::succeed(&mut pin, replaced));
+                existing.into_iter().for_each(|replaced| requests::outlive(&mut pin, replaced));
                 pin.options.pin_update = Some(self.stored_version(old).await?);
             }
             _ => {}

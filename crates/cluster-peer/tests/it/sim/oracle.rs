@@ -282,8 +282,7 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         Action::Restore(owner, request) => writes[owner] = Some(before[owner].or(Some(request))),
         Action::MoveHere(owner, Some(request)) => {
             let life = before[owner].map_or(request.life, |earlier| earlier.life.max(request.life));
-            let copies = before[owner].map_or(request.copies, |earlier| earlier.copies.and(request.copies));
-            writes[owner] = Some(Some(Request { life, copies, ..request }));
+            writes[owner] = Some(Some(Request { life, ..request }));
         }
         Action::UserPin(options) => writes[USER] = Some(Some(new(options))),
         Action::Pin(options) => {
