@@ -99,24 +99,16 @@ impl Job {
     async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
-        self.set(pin, requests).await?;
-        let Some(owner) = expired.first() else { return Ok(()) };
-        Err(format!(
-            "the request of {:?} has expired in this line, and was not restored (expired requests: {}): if it was \
-             renewed since, check that it exists",
-            owner.as_str(),
-            expired.len()
-        ))
-    }
-
-    async fn set(&self, pin: Pin, requests: Option<Requests>) -> Result<(), String> {
-        if pin.kind != PinType::Data {
-            let error = self.sharded.get(&pin.cid).map_or(WITHOUT_ROOT, String::as_str);
-            let error =
-                if error.is_empty() { requests.and_then(|it| it.lost_with_shards()) } else { Some(error.to_owned()) };
-            return error.map_or(Ok(()), Err);
-        }
         match requests {
+            _ if pin.kind != PinType::Data => {
+                let error = self.sharded.get(&pin.cid).map_or(WITHOUT_ROOT, String::as_str);
+                let error = if error.is_empty() {
+                    requests.and_then(|it| it.lost_with_shards())
+                } else {
+                    Some(error.to_owned())
+                };
+                error.map_or(Ok(()), Err)
+            }
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
             None if self.purpose == Purpose::Extend => {
                 let timestamp = if pin.timestamp.is_zero() { self.defaults.now } else { pin.timestamp };
@@ -124,7 +116,14 @@ impl Job {
                 Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await
             }
             None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
-        }
+        }?;
+        let Some(owner) = expired.first() else { return Ok(()) };
+        Err(format!(
+            "the request of {:?} has expired in this line, and was not restored (expired requests: {}): if it was \
+             renewed since, check that it exists",
+            owner.as_str(),
+            expired.len()
+        ))
     }
 
     /// The requests of a line that have not expired, if it has any, and the owners of the others.
