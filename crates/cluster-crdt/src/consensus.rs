@@ -507,6 +507,16 @@ impl Consensus for CrdtConsensus {
         self.parts.metrics.lag(self.parts.clock.now().mono)
     }
 
+    async fn catch_up_with(&self, peer: PeerId) -> Result<bool, ConsensusError> {
+        if !self.trusts(&peer) {
+            return Ok(false);
+        }
+        let caller = self.caller();
+        let orders = self.orders()?;
+        Ok(caller.catch_up_with(peer, Space::Pins, &orders).await?
+            && (self.parts.is_follower || caller.catch_up_with(peer, Space::Records, &orders).await?))
+    }
+
     fn has_heard_from(&self, peer: &PeerId) -> bool {
         self.shared.heard.lock().contains(peer)
     }

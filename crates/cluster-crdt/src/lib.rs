@@ -8,6 +8,7 @@
 //! `reports`, `fetching`, `blocks` and [`graph`].
 
 mod announcing;
+mod barrier;
 mod blocks;
 mod calling;
 pub mod config;

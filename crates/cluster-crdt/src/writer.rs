@@ -19,8 +19,8 @@ use cluster_component::component::{Decision, Draft, PinsetChange, StateRead, Ver
 use cluster_component::errors::{ConsensusError, StateError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, in_time};
-use cluster_core::crdt::set::Space;
 use cluster_core::crdt::set::message::{Reply, Request};
+use cluster_core::crdt::set::{Goal, Space};
 use cluster_core::crdt::{Event, Halt, Replica, ReplicaError, Settings};
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, Time};
@@ -58,6 +58,8 @@ pub(crate) enum Order {
     Event(Box<Event>),
     /// Answer the request of another peer.
     Serve(Space, Box<Request>, ReplyTo),
+    /// Answer whether the replica has reached this goal.
+    Compare(Arc<Goal>, oneshot::Sender<bool>),
     /// Announce what this peer has: to new peers, or at the regular time.
     Announce { is_greeting: bool },
     /// Write the changes that came before, and end.
@@ -324,6 +326,7 @@ impl Writer {
                 Order::Event(event) => turn.events.push(*event),
                 Order::Serve(space, request, reply) => self.requests.push((space, *request, reply)),
                 Order::Announce { is_greeting } => self.announce(is_greeting),
+                Order::Compare(goal, answer) => drop(answer.send(!self.is_stale && self.replica.has_reached(&goal))),
                 Order::Stop => turn.stop = true,
             }
             if turn.stop || turn.group.len().max(turn.events.len()) >= GROUP_MAX {

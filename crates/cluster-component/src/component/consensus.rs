@@ -191,6 +191,15 @@ pub trait Consensus: Component {
         Duration::ZERO
     }
 
+    /// Waits for the changes that another member has now, and returns whether that one has answered. The default is for a
+    /// consensus whose [`wait_for_sync`](Self::wait_for_sync) covers all members.
+    ///
+    /// # Errors
+    /// When the changes do not arrive in time.
+    async fn catch_up_with(&self, _peer: PeerId) -> Result<bool, ConsensusError> {
+        Ok(true)
+    }
+
     /// Whether it has learned since its start which changes this peer has. Until then, it can lack them without being
     /// [behind](Self::behind). The default is for a consensus that knows that when it is [ready](Self::ready).
     fn has_heard_from(&self, _peer: &PeerId) -> bool {

@@ -6,7 +6,7 @@ use super::bridge::{self, Bridge, Walks, Wanted};
 use super::keys::{KEY_HALTED, VERSION};
 use super::migration;
 use super::set::message::{Announcement, Reply, Request};
-use super::set::{Author, Set, Space, Step};
+use super::set::{Author, Goal, Set, Space, Step};
 use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, Edit, HistoryInfo, PeerId, Pin, Time, Timestamp};
@@ -223,6 +223,15 @@ impl Replica {
     #[must_use]
     pub fn behind_since(&self) -> Option<Duration> {
         self.pins.behind_since().into_iter().chain(self.bridge.walks.behind_since()).min()
+    }
+
+    /// Whether this peer has applied all these updates.
+    #[must_use]
+    pub fn has_reached(&self, goal: &Goal) -> bool {
+        match goal.space {
+            Space::Pins => self.pins.has_reached(goal),
+            Space::Records => self.records.has_reached(goal),
+        }
     }
 
     /// The size of the log and of the bridge, for the operator.

@@ -12,7 +12,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::{Multiaddr, PeerId, PinsetDigest, TrackerStatus};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
@@ -78,14 +78,20 @@ impl MainCluster {
     /// Call this before it counts that the pinset lacks something.
     pub(super) async fn await_missed_changes(&self) -> Result<(), ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
-        if self.parts.consensus.leadership() == Leadership::EveryPeer && !self.planner.hears_half().await? {
+        self.wait_while(Self::is_receiving_pinset).await?;
+        self.check_first_pinset()?;
+        let ask = |peer| async move {
+            if peer == self.parts.rpc.me() { Ok(true) } else { self.parts.consensus.catch_up_with(peer).await }
+        };
+        let answers = try_join_all(self.roster.voters().await?.into_iter().map(ask)).await?;
+        // Any half of the members has each change that has reached a majority.
+        if answers.iter().filter(|has_answered| **has_answered).count() * 2 < answers.len() {
             return Err(ClusterError::NotReady(
                 "most members do not answer, so this peer can lack changes of the pinset: start them, or remove those that \
                  are gone with `ipfs-cluster-ctl peers rm`",
             ));
         }
-        self.wait_while(Self::is_receiving_pinset).await?;
-        self.check_first_pinset()
+        Ok(())
     }
 
     /// Fails if the pins here can be any small part of the pinset, so that nothing can be said about all of it.

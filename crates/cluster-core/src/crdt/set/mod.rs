@@ -3,11 +3,12 @@
 //!
 //! `step` applies facts, and `edit` turns the edits of clients into them; `conflict` settles concurrent ones. `log`
 //! passes them on as updates; `merge` copies the state of a peer whose log lacks some. `sources` decides whom to ask,
-//! and `serve` answers.
+//! and `serve` answers. `goal` says when a peer has all that another had.
 
 mod conflict;
 mod dot;
 mod edit;
+mod goal;
 mod log;
 mod merge;
 pub mod message;
@@ -17,6 +18,7 @@ mod sources;
 mod step;
 
 pub use self::dot::{Author, Dot, Dots};
+pub use self::goal::Goal;
 pub use self::row::{Addition, Row};
 pub(super) use self::row::{HEIGHT_MAX, value_of};
 pub(super) use self::step::{Changes, Step};

@@ -42,6 +42,29 @@ fn a_peer_that_has_caught_up_after_a_restart_has_the_pins_that_it_has_missed() {
 }
 
 #[test]
+fn a_peer_catches_up_after_a_partition_only_when_it_has_the_changes_of_the_others() {
+    for cut_secs in 1..12 {
+        let cluster = Cluster::of(3, &setup(-1, -1));
+        cluster.pin(0, 1);
+        cluster.run(30);
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+        cluster.pin(0, 2);
+        cluster.run(cut_secs);
+        let count = || {
+            cluster.ask(2, |c| async move {
+                c.catch_up().await?;
+                c.count(Default::default()).await
+            })
+        };
+        assert!(count().is_err());
+
+        cluster.net.heal();
+
+        assert_eq!((0..60).find_map(|_| count().inspect_err(|_| cluster.run(1)).ok()), Some(2));
+    }
+}
+
+#[test]
 fn a_pin_that_needs_more_peers_than_there_are_is_refused_at_once() {
     let cluster = Cluster::of(3, &setup(2, 2));
     let before = cluster.scheduler.now();

@@ -1,0 +1,63 @@
+//! Waits until this peer has all changes that another one has now. Announcements cannot show that: after a partition, a peer
+//! answers calls before it announces anything.
+
+use crate::calling::Caller;
+use crate::writer::{Order, Orders};
+use cluster_component::errors::ConsensusError;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::rpc::RpcError;
+use cluster_core::crdt::Event;
+use cluster_core::crdt::set::{Goal, Space};
+use cluster_types::PeerId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// A peer that does not list its tips in this time counts as down.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// How long a client waits for the changes.
+const REACHED_WITHIN: Duration = Duration::from_secs(10);
+const COMPARED_EVERY: Duration = Duration::from_millis(20);
+
+impl Caller {
+    /// Returns whether the peer has answered. One of the reference cannot say what it has.
+    pub(crate) async fn catch_up_with(
+        &self,
+        peer: PeerId,
+        space: Space,
+        orders: &Orders,
+    ) -> Result<bool, ConsensusError> {
+        let goal = match in_time(&*self.clock, ANSWER_MAX, self.goal_of(peer, space)).await {
+            Some(Ok(goal)) => Arc::new(goal),
+            Some(Err(error)) => return Ok(error.is_unknown_call()),
+            None => return Ok(false),
+        };
+        let reached = async {
+            let mut announcement = Some(goal.announcement());
+            while !has_reached(orders, &goal).await? {
+                if let Some(announcement) = announcement.take() {
+                    orders.send(Order::event(Event::Announced(peer, announcement))).await;
+                }
+                sleep(&*self.clock, COMPARED_EVERY).await;
+            }
+            Ok(true)
+        };
+        let late = || ConsensusError::Busy(format!("this peer is still receiving the changes of {peer} (retry later)"));
+        in_time(&*self.clock, REACHED_WITHIN, reached).await.ok_or_else(late)?
+    }
+
+    async fn goal_of(&self, peer: PeerId, space: Space) -> Result<Goal, RpcError> {
+        let mut goal = Goal::new(space);
+        while let Some(request) = goal.request() {
+            goal.add(self.call(peer, space, &request).await?);
+        }
+        Ok(goal)
+    }
+}
+
+async fn has_reached(orders: &Orders, goal: &Arc<Goal>) -> Result<bool, ConsensusError> {
+    let (answer, answered) = oneshot::channel();
+    orders.send(Order::Compare(Arc::clone(goal), answer)).await;
+    answered.await.map_err(|_| ConsensusError::NotRunning)
+}
