@@ -187,6 +187,12 @@ pub fn update(
         }
         pin.options.expire_at = request.expire_at;
     }
+    if pin.is_expired(now) {
+        return refuse(format!(
+            "the pin of {} has expired: give the new one an expiry, or pin it by itself",
+            existing.cid
+        ));
+    }
     check_size(&pin.options)?;
     Ok(pin)
 }

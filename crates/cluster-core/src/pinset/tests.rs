@@ -141,3 +141,12 @@ fn an_extended_request_keeps_the_greater_of_each_factor_and_its_kind() {
     }
     assert_eq!(extended(Pin { kind: PinType::Meta, ..with((1, 1)) }, (2, 2)), None);
 }
+
+#[test]
+fn an_update_takes_over_no_expiry_that_has_passed() {
+    let mut source = pin(1, 1);
+    source.options.expire_at = Timestamp::from_unix(now().unix_secs() - 1, 0);
+
+    assert!(update(&source, source.cid, None, &PinOptions::default(), now()).is_err());
+    assert!(update(&source, source.cid, Some(&pin(1, 1)), &PinOptions::default(), now()).is_ok());
+}
