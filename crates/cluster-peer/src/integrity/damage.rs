@@ -22,12 +22,12 @@ use std::sync::Arc;
 const MARK: &[u8] = b"damaged/";
 
 /// The damage, if only the connector knows more.
-pub(crate) const NOTICED: &str = "blocks are missing or do not match their CIDs";
+pub(crate) const NOTICED: &str = "blocks are missing, unreadable or do not match their CIDs";
 
 /// Describes what a check has found.
 pub(super) fn describe(verified: &Verified) -> String {
     match verified.damaged {
-        1 => "1 block is missing or does not match its CID".to_owned(),
+        1 => "1 block is missing, unreadable or does not match its CID".to_owned(),
         blocks => format!("{blocks} {NOTICED}"),
     }
 }
