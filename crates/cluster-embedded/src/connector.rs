@@ -441,7 +441,16 @@ impl IpfsConnector for Embedded {
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         let cid = **cid;
-        Ok(self.node.blocking(move |node| node.store.look_up(&cid)).await?.is_some())
+        let look_up = move |node: &Node| {
+            let is_stored = node.store.look_up(&cid)?.is_some();
+            match node.store.lost_disk().filter(|_| !is_stored) {
+                Some(disk) => {
+                    Err(BlockError::Busy(format!("the block {cid} can be on the disk {disk}, which cannot be used")))
+                }
+                None => Ok(is_stored),
+            }
+        };
+        self.node.blocking(look_up).await
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
@@ -482,9 +491,13 @@ impl IpfsConnector for Embedded {
         host.announcement(*root).await.map_err(ConnectorError::Unavailable)
     }
 
+    async fn check_has_pins(&self) -> Result<(), ConnectorError> {
+        self.node.check_pinset_is_back().await
+    }
+
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
-        warnings.extend(self.node.older_warning().await?);
+        warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         warnings.extend(self.node.own.denied.warnings());
         if let Some(host) = &self.node.sources.outside
             && host.announces_late().await.map_err(ConnectorError::Unavailable)?

@@ -20,9 +20,9 @@ const PINS_LOST: &str = "pins-lost";
 /// The name of the empty file for a datastore in an older state.
 const PINS_OLDER: &str = "pins-older";
 
-/// Records durably that the datastore is older than the blocks, unless it is known to be a new one.
+/// Records durably that the datastore is older than the blocks.
 pub(crate) fn note_older(folder: &Path) -> io::Result<()> {
-    if folder.join(PINS_LOST).try_exists()? { Ok(()) } else { file::replace(&folder.join(PINS_OLDER), b"", PRIVATE) }
+    file::replace(&folder.join(PINS_OLDER), b"", PRIVATE)
 }
 
 /// Records the loss durably. An earlier time stays: pins from between two losses do not show that the pinset is back.
@@ -59,7 +59,7 @@ fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
 
 impl Node {
     /// What to report while the datastore is noted as older than the blocks.
-    pub(crate) async fn older_warning(self: &Arc<Self>) -> Result<Option<String>, ConnectorError> {
+    async fn older_warning(self: &Arc<Self>) -> Result<Option<String>, ConnectorError> {
         let path = self.own.folder.join(PINS_OLDER);
         let text = format!(
             "the datastore was in an older state than the blocks, so pins can be missing, and no garbage is collected: pin \
@@ -88,7 +88,7 @@ impl Node {
         };
         if !is_back {
             return Err(ConnectorError::Forbidden(format!(
-                "nothing was collected, because this peer has lost its datastore, and its pinset is not back yet: start the \
+                "no garbage is collected, because this peer has lost its datastore, and its pinset is not back yet: start the \
                  other members, or restore the pinset. If the pinset is complete, delete {}",
                 path.display()
             )));

@@ -38,6 +38,9 @@ pub(crate) enum MarkerError {
     Store(#[from] StoreError),
 }
 
+/// The empty row in [`Table::BlockMeta`] of a datastore that was new when its folder was not.
+pub(crate) const ADOPTS: &str = "adopts";
+
 /// Checks that the folder is the one that the datastore describes, and changes nothing if it is not. Creates a new
 /// folder, and gives the marker to a folder or a datastore that has none yet. `others_have_blocks` is about the further
 /// disks.
@@ -59,8 +62,14 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore, others_have_bl
         (None, _) => return Err(MarkerError::Missing(name(&segments.join("*.seg")))),
     }
     std::fs::create_dir_all(&segments).map_err(|e| MarkerError::Io(name(&segments), e))?;
-    if (has_segments(&segments) || others_have_blocks) && is_new(store)? {
-        crate::lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
+    let has_blocks = has_segments(&segments) || others_have_blocks;
+    if (has_blocks || file.is_some()) && is_new(store)? {
+        if has_blocks {
+            crate::lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
+        }
+        let mut batch = Batch::new();
+        batch.put(Table::BlockMeta, ADOPTS, Vec::new());
+        let _otherwise_it_counts_as_older = store.write(batch);
     }
     // Reads must work on a full disk, so the node starts in any case.
     if let Some(Err(error)) = row.is_none().then(|| make(folder, file, store)) {

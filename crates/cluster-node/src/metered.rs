@@ -169,6 +169,10 @@ impl IpfsConnector for Metered {
         self.inner.announcement(root).await
     }
 
+    async fn check_has_pins(&self) -> Result<(), ConnectorError> {
+        self.inner.check_has_pins().await
+    }
+
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         self.inner.warnings().await
     }

@@ -189,6 +189,14 @@ pub trait IpfsConnector: Component {
         Ok(Announcement::default())
     }
 
+    /// Checks that the daemon has no content whose pins were lost. By default it has none.
+    ///
+    /// # Errors
+    /// The text says how to get the pins back.
+    async fn check_has_pins(&self) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
     /// What needs the operator's attention, such as a failed disk, one sentence each. By default nothing.
     ///
     /// # Errors

@@ -58,7 +58,8 @@ impl Generation {
     }
 
     fn is_ahead(&self, index: &Index) -> Result<bool, BlockError> {
-        Ok(self.number > index.generation(&self.coming_id())?.max(index.generation(&self.id)?))
+        let known = index.generation(&self.coming_id())?.max(index.generation(&self.id)?);
+        Ok(self.number > known && (known > 0 || !index.adopts_disks()?))
     }
 
     fn is_behind(&self, index: &Index) -> Result<bool, BlockError> {

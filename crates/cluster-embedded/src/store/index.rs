@@ -52,6 +52,11 @@ impl Index {
         Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
     }
 
+    /// Whether this datastore has replaced a lost one, so that it cannot know the generations of the disks.
+    pub(super) fn adopts_disks(&self) -> Result<bool, StoreError> {
+        Ok(self.store.get(Table::BlockMeta, crate::marker::ADOPTS.as_bytes())?.is_some())
+    }
+
     pub(super) fn set_generation(&self, id: &str, number: u64) -> Result<(), StoreError> {
         let mut batch = Batch::new();
         batch.put(Table::BlockMeta, [GENERATION, id.as_bytes()].concat(), number.to_be_bytes().to_vec());

@@ -19,6 +19,11 @@ impl Blockstore {
         lost.map(|(at, disk)| (at, disk.calls.clone())).collect()
     }
 
+    /// The name of a disk that is known to be unusable.
+    pub(crate) fn lost_disk(&self) -> Option<String> {
+        self.disks.all.iter().find(|disk| disk.is_lost()).map(|disk| disk.name().to_string())
+    }
+
     /// See [`Embedded::hang_disks`](crate::Embedded::hang_disks).
     pub(crate) fn hang_disks(&self) -> impl Send + use<> {
         Vec::from_iter(self.disks.all.iter().filter_map(|disk| disk.calls.hang()))

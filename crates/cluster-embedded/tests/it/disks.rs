@@ -189,7 +189,7 @@ async fn an_older_state_of_a_disk_is_not_used_unless_a_rebuild_accepts_it() {
     swap(&newer, &older).expect("swapped");
     let made = reopen_with(config.clone(), folder, store);
     assert!(warnings(&made).await.contains("older state"));
-    assert!(made.node.repo_gc().await.is_err());
+    assert!(made.node.repo_gc().await.is_err() && made.node.has_block(&block(9).cid).await.is_err());
     let (folder, store) = stopped(made).await;
 
     swap(&older, &newer).expect("swapped");

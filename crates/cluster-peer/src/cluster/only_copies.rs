@@ -95,6 +95,7 @@ impl MainCluster {
         if self.lacks_pinset() {
             return Err(ClusterError::NotReady(LACKS_PINSET));
         }
+        self.parts.connector.check_has_pins().await?;
         let replacements = self.replacements()?;
         let mut waiting = Vec::new();
         self.former_copies().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, FORMER, cid));

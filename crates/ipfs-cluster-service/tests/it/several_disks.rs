@@ -137,6 +137,12 @@ fn roll_datastore_back(has_disk: bool) {
     assert!(std::process::Command::new("cp").arg("-a").args([&datastore, &older]).status().expect("cp runs").success());
     let later = add_and_stop(2);
 
+    if !has_disk {
+        // A start without any datastore comes first.
+        std::fs::remove_dir_all(&datastore).expect("removed");
+        let health = places[0].start().ctl(&["health"]).stdout;
+        assert!(health.contains("pins-lost") && !health.contains("pins-older"), "{health}");
+    }
     std::fs::remove_dir_all(&datastore).and_then(|()| std::fs::rename(&older, &datastore)).expect("replaced");
     let peer = places[0].start();
 
