@@ -148,16 +148,26 @@ impl MainCluster {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
             });
+            let restorable = self.restorable().await?;
             let uploads = self.awaited_uploads();
             let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
             // Uploads come first: by the time that one has lost its row, its pin is here.
-            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed);
+            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed).chain(restorable);
             Ok::<_, ClusterError>(lists.chain(stream::once(ready(Ok(unpinned)))))
         };
         stream::once(lists).try_flatten().boxed()
+    }
+
+    /// The trash, while most members do not answer: they can have restored a pin from theirs.
+    async fn restorable(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        if self.config.follower_mode || !self.feed.is_open() || self.planner.hears_half().await? {
+            return Ok(stream::empty().boxed());
+        }
+        tracing::warn!("most members do not answer, so garbage collection keeps the content of the trash");
+        Ok(Arc::clone(&self.feed).removed_cids())
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices only later that a daemon has lost one.

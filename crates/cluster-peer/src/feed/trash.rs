@@ -37,6 +37,18 @@ impl Feed {
         pages.boxed()
     }
 
+    /// The CIDs in the trash, with the parts of sharded content. One can come twice.
+    pub(crate) fn removed_cids(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+        let pages = stream::try_unfold((self, TrashQuery::default()), |(this, mut query)| async move {
+            if query.before.is_none() {
+                this.catch_up().await?;
+            }
+            let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
+            Ok(page.map(|page| (page.iter().map(|removed| removed.pin.cid).collect(), (this, query))))
+        });
+        pages.boxed()
+    }
+
     fn next_removed(&self, query: &mut TrashQuery) -> Result<Option<Vec<Removed>>, ClusterError> {
         let Some(mut page) = Trash::load(&*self.store)?.find(&*self.store, query)? else { return Ok(None) };
         let is_back = |removed: &Removed| {

@@ -60,6 +60,19 @@ fn a_collection_keeps_a_pin_that_the_daemon_has_just_lost() {
     assert_eq!(cluster.ask(0, |c| c.roots().try_concat()), Ok(vec![lost]));
 }
 
+#[test]
+fn a_collection_keeps_the_trash_while_most_members_do_not_answer() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    let removed = cluster.pin(0, 1).cid;
+    cluster.run(30);
+    cluster.ask(0, move |c| async move { c.unpin(&removed).await }).expect("unpinned");
+    cluster.run(5);
+
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+
+    assert_eq!([1, 2].map(|at| cluster.ask(at, |c| c.roots().try_concat())), [Ok(vec![]), Ok(vec![removed])]);
+}
+
 /// Two embedded peers that hold the files 0 and 1, each for a user of its own. Nobody has the other files.
 struct Replacing {
     cluster: Cluster,
