@@ -3,6 +3,7 @@
 
 use crate::calling::Caller;
 use crate::writer::{Order, Orders};
+use cluster_component::component::CatchUp;
 use cluster_component::errors::ConsensusError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::RpcError;
@@ -21,17 +22,16 @@ const REACHED_WITHIN: Duration = Duration::from_secs(10);
 const COMPARED_EVERY: Duration = Duration::from_millis(20);
 
 impl Caller {
-    /// Returns whether the peer has answered. One of the reference cannot say what it has.
     pub(crate) async fn catch_up_with(
         &self,
         peer: PeerId,
         space: Space,
         orders: &Orders,
-    ) -> Result<bool, ConsensusError> {
+    ) -> Result<CatchUp, ConsensusError> {
         let goal = match in_time(&*self.clock, ANSWER_MAX, self.goal_of(peer, space)).await {
             Some(Ok(goal)) => Arc::new(goal),
-            Some(Err(error)) => return Ok(error.is_unknown_call()),
-            None => return Ok(false),
+            Some(Err(error)) if error.is_unknown_call() => return Ok(CatchUp::Unsupported),
+            _ => return Ok(CatchUp::Unanswered),
         };
         let reached = async {
             let mut announcement = Some(goal.announcement());
@@ -41,7 +41,7 @@ impl Caller {
                 }
                 sleep(&*self.clock, COMPARED_EVERY).await;
             }
-            Ok(true)
+            Ok(CatchUp::Done)
         };
         let late = || ConsensusError::Busy(format!("this peer is still receiving the changes of {peer} (retry later)"));
         in_time(&*self.clock, REACHED_WITHIN, reached).await.ok_or_else(late)?

@@ -13,7 +13,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PAGE_MAX;
 use cluster_component::burst::{Rarely, log_changes};
-use cluster_component::component::{Component, Consensus, Decision, Leadership, PinsetChange, StateRead, Verdict};
+use cluster_component::component::{
+    CatchUp, Component, Consensus, Decision, Leadership, PinsetChange, StateRead, Verdict,
+};
 use cluster_component::errors::{ConsensusError, StartError, TAKES_NO_MESSAGES};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Accepts, BlockExchange, Clock, Entropy, PubSub, Topic, in_time, sleep};
@@ -507,14 +509,16 @@ impl Consensus for CrdtConsensus {
         self.parts.metrics.lag(self.parts.clock.now().mono)
     }
 
-    async fn catch_up_with(&self, peer: PeerId) -> Result<bool, ConsensusError> {
+    async fn catch_up_with(&self, peer: PeerId) -> Result<CatchUp, ConsensusError> {
         if !self.trusts(&peer) {
-            return Ok(false);
+            return Ok(CatchUp::Unanswered);
         }
         let caller = self.caller();
         let orders = self.orders()?;
-        Ok(caller.catch_up_with(peer, Space::Pins, &orders).await?
-            && (self.parts.is_follower || caller.catch_up_with(peer, Space::Records, &orders).await?))
+        match caller.catch_up_with(peer, Space::Pins, &orders).await? {
+            CatchUp::Done if !self.parts.is_follower => caller.catch_up_with(peer, Space::Records, &orders).await,
+            of_pins => Ok(of_pins),
+        }
     }
 
     fn has_heard_from(&self, peer: &PeerId) -> bool {

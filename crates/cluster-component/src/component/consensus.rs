@@ -46,6 +46,17 @@ impl PinsetChange {
     }
 }
 
+/// How the wait for the changes of another member has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CatchUp {
+    /// This peer has them.
+    Done,
+    /// The member answers, but cannot say what it has, like a peer of the reference.
+    Unsupported,
+    /// It does not answer.
+    Unanswered,
+}
+
 /// Which peers decide about changes of the pinset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
@@ -191,13 +202,13 @@ pub trait Consensus: Component {
         Duration::ZERO
     }
 
-    /// Waits for the changes that another member has now, and returns whether that one has answered. The default is for a
+    /// Waits for the changes that another member has now. The default is for a
     /// consensus whose [`wait_for_sync`](Self::wait_for_sync) covers all members.
     ///
     /// # Errors
     /// When the changes do not arrive in time.
-    async fn catch_up_with(&self, _peer: PeerId) -> Result<bool, ConsensusError> {
-        Ok(true)
+    async fn catch_up_with(&self, _peer: PeerId) -> Result<CatchUp, ConsensusError> {
+        Ok(CatchUp::Done)
     }
 
     /// Whether it has learned since its start which changes this peer has. Until then, it can lack them without being

@@ -28,6 +28,7 @@ mod lifecycle;
 mod members;
 mod membership;
 mod merge;
+mod missed;
 mod only_copies;
 mod partial;
 mod pin;

@@ -12,7 +12,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::{Multiaddr, PeerId, PinsetDigest, TrackerStatus};
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
@@ -61,10 +61,15 @@ impl MainCluster {
 
     /// Whether such pins are known to be on their way, or the members have not answered yet.
     pub(super) fn is_receiving_pinset(&self) -> bool {
-        *self.arrival.borrow() == Arrival::Awaited || self.parts.consensus.is_catching_up()
+        self.awaits_pinset() || self.parts.consensus.is_catching_up()
     }
 
-    /// Waits for the end of one of these two states.
+    /// The same, only for what it has missed before its start.
+    pub(super) fn awaits_pinset(&self) -> bool {
+        *self.arrival.borrow() == Arrival::Awaited
+    }
+
+    /// Waits for the end of one of these states.
     pub(super) async fn wait_while(&self, lacks: fn(&Self) -> bool) -> Result<(), ClusterError> {
         let clock = &*self.parts.clock;
         let received = async {
@@ -73,25 +78,6 @@ impl MainCluster {
             }
         };
         in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
-    }
-
-    /// Call this before it counts that the pinset lacks something.
-    pub(super) async fn await_missed_changes(&self) -> Result<(), ClusterError> {
-        self.parts.consensus.wait_for_sync().await?;
-        self.wait_while(Self::is_receiving_pinset).await?;
-        self.check_first_pinset()?;
-        let ask = |peer| async move {
-            if peer == self.parts.rpc.me() { Ok(true) } else { self.parts.consensus.catch_up_with(peer).await }
-        };
-        let answers = try_join_all(self.roster.voters().await?.into_iter().map(ask)).await?;
-        // Any half of the members has each change that has reached a majority.
-        if answers.iter().filter(|has_answered| **has_answered).count() * 2 < answers.len() {
-            return Err(ClusterError::NotReady(
-                "most members do not answer, so this peer can lack changes of the pinset: start them, or remove those that \
-                 are gone with `ipfs-cluster-ctl peers rm`",
-            ));
-        }
-        Ok(())
     }
 
     /// Fails if the pins here can be any small part of the pinset, so that nothing can be said about all of it.
@@ -270,7 +256,7 @@ impl MainCluster {
 
     /// The reference does not announce what another peer has just announced. It shows its pins only by their statuses, and
     /// only to peers that it trusts.
-    async fn witness_by_sample(&self, peer: PeerId) -> Option<Witness> {
+    pub(super) async fn witness_by_sample(&self, peer: PeerId) -> Option<Witness> {
         let pages = self.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), TrackerStatus::UNDEFINED);
         let cids = pages.map_ok(|page| stream::iter(page).map(|info| Ok::<_, RpcError>(info.cid))).try_flatten();
         let sample: Vec<_> = in_time(&*self.parts.clock, ANSWER_MAX, cids.take(SAMPLE).try_collect()).await?.ok()?;

@@ -77,7 +77,7 @@ impl MainCluster {
 
     async fn log_replaced(&self, new: Cid, old: Cid) -> Result<(), ClusterError> {
         // The new pin takes over the options of the old one, and no later merge brings it a renewal of that.
-        self.wait_while(Self::is_receiving_pinset).await?;
+        self.wait_while(Self::awaits_pinset).await?;
         let old = match self.pinned(&old).await {
             // Whether that is an error is decided with the request.
             Err(ClusterError::NotPinned) => return Ok(()),

@@ -1,0 +1,69 @@
+//! Gets the changes that this peer has missed, for callers that conclude something from what the pinset lacks.
+
+use super::MainCluster;
+use cluster_component::component::CatchUp;
+use cluster_component::errors::ClusterError;
+use cluster_core::pinset::arrival::Witness;
+use cluster_types::PeerId;
+use futures::future::{join_all, try_join_all};
+
+const TOO_FEW: &str = "too few members say what they have, so this peer can lack changes of the pinset: retry, start those that \
+                       are down, or remove them with `ipfs-cluster-ctl peers rm`";
+const BEHIND: &str = "this peer has not received all pins of the Go peers yet: retry in a minute";
+
+impl MainCluster {
+    pub(super) async fn await_missed_changes(&self) -> Result<(), ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        self.wait_while(Self::is_receiving_pinset).await?;
+        self.check_first_pinset()?;
+        let members = self.roster.voters().await?;
+        let answers = try_join_all(members.iter().map(|peer| self.catch_up_with(*peer))).await?;
+        if !is_enough(&answers) {
+            return Err(ClusterError::NotReady(TOO_FEW));
+        }
+        if done(&answers) * 2 > answers.len() {
+            return Ok(());
+        }
+        // Peers of the reference can be the only ones that have a change.
+        let others =
+            Vec::from_iter(members.into_iter().zip(answers).filter(|(_, answer)| *answer == CatchUp::Unsupported));
+        let samples = join_all(others.into_iter().map(|(peer, _)| self.witness_by_sample(peer))).await;
+        if samples.contains(&Some(Witness::Ahead)) { Err(ClusterError::NotReady(BEHIND)) } else { Ok(()) }
+    }
+
+    async fn catch_up_with(&self, peer: PeerId) -> Result<CatchUp, ClusterError> {
+        if peer == self.parts.rpc.me() {
+            Ok(CatchUp::Done)
+        } else {
+            Ok(self.parts.consensus.catch_up_with(peer).await?)
+        }
+    }
+}
+
+fn done(answers: &[CatchUp]) -> usize {
+    answers.iter().filter(|answer| **answer == CatchUp::Done).count()
+}
+
+/// Any half of the members has each change that has reached a majority. One that cannot say what it has does not stand in
+/// for one that is down.
+fn is_enough(answers: &[CatchUp]) -> bool {
+    done(answers) * 2 >= answers.len() || !answers.contains(&CatchUp::Unanswered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CatchUp::{Done, Unanswered, Unsupported};
+    use super::*;
+
+    #[test]
+    fn a_peer_of_the_reference_does_not_stand_in_for_a_member_that_is_down() {
+        let cases: [&[CatchUp]; 4] = [
+            &[Done, Unanswered],
+            &[Done, Unsupported, Unsupported],
+            &[Done, Unsupported, Unanswered],
+            &[Done, Unanswered, Unanswered],
+        ];
+
+        assert_eq!(cases.map(is_enough), [true, true, false, false]);
+    }
+}
