@@ -63,7 +63,9 @@ pub(crate) fn open_blocks(
     let calls: CallsByPath = paths.map(|path| (path.as_str(), Calls::with_deadlines())).collect();
     // A disk that hangs is found here, by the shorter deadline.
     calls.iter().for_each(|(path, calls)| drop(calls.metadata(&Path::new(path).join(SEGMENTS))));
-    let others_have_blocks = config.disks.iter().any(|disk| can_have_blocks(&calls[&*disk.path], disk.path.as_ref()));
+    let has_run = folder.join(MARKER).exists();
+    let others_have_blocks =
+        config.disks.iter().any(|disk| can_have_blocks(&calls[&*disk.path], disk.path.as_ref(), has_run));
     marker::check_or_make(folder, &**store, others_have_blocks).map_err(|error| error.to_string())?;
     let id = std::fs::read(folder.join(MARKER));
     check_list(config, folder, &known, &calls, id.as_deref().unwrap_or_default())?;
@@ -109,10 +111,11 @@ pub(crate) fn find_absent<'a>(
     Ok(config.disks.iter().map(|disk| disk.path.as_str()).find(is_absent))
 }
 
-/// Whether a disk has segments, or does not say.
-fn can_have_blocks(calls: &Calls, disk: &Path) -> bool {
+/// Whether a disk has segments, or does not say. If the node `has_run` before, one without a marker can be unmounted.
+fn can_have_blocks(calls: &Calls, disk: &Path, has_run: bool) -> bool {
+    let marker = disk.join(MARKER);
     let segments = disk.join(SEGMENTS);
-    calls.slow(move || Ok(has_segments(&segments))).unwrap_or(true)
+    calls.slow(move || Ok(has_segments(&segments) || has_run && !marker.exists())).unwrap_or(true)
 }
 
 fn key_of(path: &str) -> Vec<u8> {
@@ -147,7 +150,7 @@ fn check_list(
     }
     let is_in_use = |path: &&str| {
         calls[path].read(&Path::new(path).join(MARKER)).is_ok_and(|found| found.trim_ascii() == id.trim_ascii())
-            && can_have_blocks(&calls[path], path.as_ref())
+            && can_have_blocks(&calls[path], path.as_ref(), false)
     };
     let used = known.iter().filter(|(_, is_emptied)| !**is_emptied).map(|(path, _)| path.as_str());
     let unlisted = used.filter(|path| place(path).is_some_and(|it| !listed.contains(&it)));

@@ -204,6 +204,18 @@ async fn an_older_state_of_a_disk_is_not_used_unless_a_rebuild_accepts_it() {
 }
 
 #[tokio::test]
+async fn the_loss_of_the_datastore_is_noted_also_while_the_disk_with_the_blocks_is_away() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let (folder, _lost) = stopped(filled(config.clone(), 2).await).await;
+    shelf.unmount(0);
+
+    let made = reopen_with(config, folder, Arc::new(cluster_datastore::MemoryStore::new()));
+
+    assert!(made.folder.path().join("pins-lost").exists());
+}
+
+#[tokio::test]
 async fn writes_go_to_the_other_disks_when_the_active_one_vanishes() {
     let shelf = Shelf::new();
     let made = filled(shelf.config("0", &["20MB", "10MB"]), 1).await;
