@@ -366,6 +366,6 @@ impl GcRoots for MainCluster {
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
-        self.is_pinset_back(time).await
+        Ok(self.is_pinset_back(time).await? && self.has_changes_of_all().await?)
     }
 }

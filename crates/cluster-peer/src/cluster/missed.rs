@@ -31,6 +31,14 @@ impl MainCluster {
         if samples.contains(&Some(Witness::Ahead)) { Err(ClusterError::NotReady(BEHIND)) } else { Ok(()) }
     }
 
+    /// Whether every member that this peer knows of answers, and its changes are here. Any can be the only one that has a pin.
+    pub(super) async fn has_changes_of_all(&self) -> Result<bool, ClusterError> {
+        let mut members = self.roster.voters().await?;
+        members.extend(self.known_members().into_iter().filter(|peer| self.roster.is_voter(peer)));
+        let answers = try_join_all(members.iter().map(|peer| self.catch_up_with(*peer))).await?;
+        Ok(!answers.contains(&CatchUp::Unanswered))
+    }
+
     async fn catch_up_with(&self, peer: PeerId) -> Result<CatchUp, ClusterError> {
         if peer == self.parts.rpc.me() {
             Ok(CatchUp::Done)

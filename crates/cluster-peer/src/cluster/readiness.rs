@@ -199,7 +199,7 @@ impl MainCluster {
     }
 
     /// Some of the trusted and the awaited peers, those with a connection first.
-    fn known_members(&self) -> Vec<PeerId> {
+    pub(super) fn known_members(&self) -> Vec<PeerId> {
         let Parts { network, consensus, rpc, .. } = &self.parts;
         let contacts = self.contacts.lock().clone();
         let named = contacts.iter().filter_map(|address| match address.iter().last()? {

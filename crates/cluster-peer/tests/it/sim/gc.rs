@@ -73,6 +73,19 @@ fn a_collection_keeps_the_trash_while_most_members_do_not_answer() {
     assert_eq!([1, 2].map(|at| cluster.ask(at, |c| c.roots().try_concat())), [Ok(vec![]), Ok(vec![removed])]);
 }
 
+#[test]
+fn a_lost_pinset_is_not_back_while_a_member_is_down() {
+    let mut cluster = Cluster::of(3, &setup(-1, -1));
+    let lost_at = cluster.pin(0, 1).timestamp.saturating_add(Duration::from_secs(10));
+    cluster.run(30);
+    let is_back = |cluster: &Cluster| cluster.ask(0, move |c| async move { c.has_pinset_from(lost_at).await });
+    assert_eq!(is_back(&cluster), Ok(true));
+
+    cluster.crash(2);
+
+    assert_eq!(is_back(&cluster), Ok(false));
+}
+
 /// Two embedded peers that hold the files 0 and 1, each for a user of its own. Nobody has the other files.
 struct Replacing {
     cluster: Cluster,
