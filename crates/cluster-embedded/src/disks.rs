@@ -308,6 +308,6 @@ impl Node {
                 format!("the disk {disk} is being emptied: {} MB are left{failure}", bytes.div_ceil(1_000_000))
             }
         };
-        self.store.disk_states().into_iter().map(text).collect()
+        self.store.disk_states().into_iter().map(text).chain(self.store.unreadable_segment()).collect()
     }
 }

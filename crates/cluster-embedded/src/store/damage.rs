@@ -174,6 +174,11 @@ impl Blockstore {
         if self.damages() == damages { Ok(self.index.set_untraced(false)?) } else { Ok(()) }
     }
 
+    /// A warning about a segment that exists, and that a read could not open.
+    pub(crate) fn unreadable_segment(&self) -> Option<String> {
+        self.files.refusal()
+    }
+
     /// Compares the files with the lengths that they had at their last syncs. Blocks that were in a missing part, or in
     /// a part in which the start has found damage, count as missing from then on. Only if there is such a part, this
     /// reads the whole index.

@@ -1,9 +1,9 @@
 //! Keeps a limited number of segment files open. The least recently used one is closed first.
 
 use super::calls::{Calls, DiskFile};
-use super::disks::Disks;
+use super::disks::{Disks, is_loss};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ struct Open {
     uses: u64,
     /// How often a file was closed because it has changed.
     closes: u64,
+    /// The segments that the last attempt could not open, although they are not lost.
+    refused: BTreeSet<u32>,
 }
 
 impl Files {
@@ -40,13 +42,28 @@ impl Files {
         let closes = open.closes;
         // No file is opened or closed under the lock: a disk that hangs must not hold up reads of the others.
         drop(open);
-        let file = Arc::new(self.disks.with_file(segment, Calls::open)?);
+        let opened = self.disks.with_file(segment, Calls::open);
         let mut open = self.open.lock();
+        open.refused.remove(&segment);
+        open.refused.extend(opened.as_ref().is_err_and(|error| !is_loss(error)).then_some(segment));
+        let file = Arc::new(opened?);
         let oldest = open.files.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
         let evicted = oldest.filter(|_| open.files.len() >= OPEN_MAX).and_then(|number| open.files.remove(&number));
         let replaced = (open.closes == closes).then(|| open.files.insert(segment, (Arc::clone(&file), now)));
         drop((open, evicted, replaced));
         Ok(file)
+    }
+
+    /// A warning about a segment that still cannot be opened. Its blocks are not damaged, so no status shows that.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let refused = self.open.lock().refused.clone();
+        refused.into_iter().find_map(|segment| {
+            let error = self.get(segment).err().filter(|error| !is_loss(error))?;
+            Some(format!(
+                "the blocks in {} cannot be read: {error} (check its owner and its mode)",
+                self.disks.path(segment).display()
+            ))
+        })
     }
 
     /// Closes the file of a segment that is being removed.
@@ -55,5 +72,28 @@ impl Files {
         open.closes += 1;
         let closed = open.files.remove(&segment);
         drop((open, closed));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Folder, Limits};
+    use super::*;
+
+    #[test]
+    fn a_segment_that_cannot_be_opened_is_reported_until_it_can() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let own =
+            Folder { segments: folder.path().into(), limits: Limits::NONE, calls: Calls::default(), marker: None };
+        let files = Files::new(Arc::new(Disks::new(vec![own], None)));
+        let path = files.disks.path(1);
+        // A link to itself fails also for a user whom no mode keeps out.
+        std::os::unix::fs::symlink(&path, &path).expect("linked");
+
+        assert!(files.get(2).is_err() && files.refusal().is_none(), "a missing one counts as damage");
+        assert!(files.get(1).is_err() && files.refusal().is_some());
+
+        std::fs::remove_file(&path).and_then(|()| std::fs::write(&path, "")).expect("replaced");
+        assert_eq!(files.refusal(), None);
     }
 }
