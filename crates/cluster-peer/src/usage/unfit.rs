@@ -73,7 +73,8 @@ impl Sizes {
             matches!(error, ConnectorError::Full(_)) || error.refusal() == Some(RefusalCause::Full)
         };
         let mut unfit = self.unfit.0.lock();
-        unfit.remove(&pin.cid);
+        // A collection can have given this copy up meanwhile.
+        let attempts = unfit.remove(&pin.cid).filter(|now| now.occasion == attempts.occasion).unwrap_or(attempts);
         if fetched.as_ref().is_err_and(is_full) && unfit.len() < UNFIT_MAX {
             unfit.insert(pin.cid, attempts);
         }
