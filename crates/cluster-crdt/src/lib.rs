@@ -4,8 +4,8 @@
 //! Reading order: [`config`] (section `consensus.crdt`), [`consensus`] (the component), `writer` (the thread that owns
 //! the replica: it groups edits, syncs them and acknowledges them), `open_batch` (edits that an earlier build has left
 //! unmerged), `announcing` and `calling` (what is said to other peers), `following` (how far this peer is behind),
-//! `members` (which peers were removed), [`offline`] (the replica of a peer that is not running). For the bridge:
-//! `reports`, `fetching`, `blocks` and [`graph`].
+//! `barrier` (the wait for what another peer has), `members` (which peers were removed), [`offline`] (the replica of a peer
+//! that is not running). For the bridge: `reports`, `fetching`, `blocks` and [`graph`].
 
 mod announcing;
 mod barrier;

@@ -7,7 +7,8 @@
 //! (peers that come and go), `drain` (orders to move the content of a peer to others),
 //! `replacing` (removing peers that cannot do that), `search`, `sharded`, `follow`, `expiry`, `explain`, `gc`, `verify`, `graph`,
 //! `requests` (those of single owners), `change` (single options), `accounts` (users), `tenant` (their
-//! views), `restore` (from the trash), and `upkeep` (periodic work).
+//! views), `restore` (from the trash), `missed` (changes that this peer lacks), `partial` (copies that cannot fit),
+//! and `upkeep` (periodic work).
 
 mod accounts;
 mod alerts;
