@@ -5,7 +5,7 @@ use cluster_component::component::CatchUp;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::arrival::Witness;
 use cluster_types::PeerId;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 
 const TOO_FEW: &str = "too few members say what they have, so this peer can lack changes of the pinset: retry, start those that \
                        are down, or remove them with `ipfs-cluster-ctl peers rm`";
@@ -17,18 +17,21 @@ impl MainCluster {
         self.wait_while(Self::is_receiving_pinset).await?;
         self.check_first_pinset()?;
         let members = self.roster.voters().await?;
-        let answers = try_join_all(members.iter().map(|peer| self.catch_up_with(*peer))).await?;
-        if !is_enough(&answers) {
-            return Err(ClusterError::NotReady(TOO_FEW));
+        let mut answers = try_join_all(members.iter().map(|peer| self.catch_up_with(*peer))).await?;
+        if done(&answers) * 2 <= answers.len() {
+            // Peers of the reference can be the only ones that have a change.
+            answers =
+                try_join_all(members.into_iter().zip(answers).map(|(peer, answer)| self.sampled(peer, answer))).await?;
         }
-        if done(&answers) * 2 > answers.len() {
-            return Ok(());
+        if is_enough(&answers) { Ok(()) } else { Err(ClusterError::NotReady(TOO_FEW)) }
+    }
+
+    /// The reference shows a follower no pins.
+    async fn sampled(&self, peer: PeerId, answer: CatchUp) -> Result<CatchUp, ClusterError> {
+        if answer != CatchUp::Unsupported || self.config.follower_mode {
+            return Ok(answer);
         }
-        // Peers of the reference can be the only ones that have a change.
-        let others =
-            Vec::from_iter(members.into_iter().zip(answers).filter(|(_, answer)| *answer == CatchUp::Unsupported));
-        let samples = join_all(others.into_iter().map(|(peer, _)| self.witness_by_sample(peer))).await;
-        if samples.contains(&Some(Witness::Ahead)) { Err(ClusterError::NotReady(BEHIND)) } else { Ok(()) }
+        by_sample(self.witness_by_sample(peer).await, self.state.is_empty()?)
     }
 
     /// Whether every member that this peer knows of answers, and its changes are here. Any can be the only one that has a pin.
@@ -48,6 +51,16 @@ impl MainCluster {
     }
 }
 
+/// A peer of the reference whose daemon is down lists nothing, which shows nothing.
+fn by_sample(sample: Option<Witness>, is_empty_here: bool) -> Result<CatchUp, ClusterError> {
+    match sample {
+        Some(Witness::Ahead) => Err(ClusterError::NotReady(BEHIND)),
+        Some(Witness::New) if !is_empty_here => Ok(CatchUp::Unanswered),
+        None => Ok(CatchUp::Unanswered),
+        Some(_) => Ok(CatchUp::Unsupported),
+    }
+}
+
 fn done(answers: &[CatchUp]) -> usize {
     answers.iter().filter(|answer| **answer == CatchUp::Done).count()
 }
@@ -62,6 +75,16 @@ fn is_enough(answers: &[CatchUp]) -> bool {
 mod tests {
     use super::CatchUp::{Done, Unanswered, Unsupported};
     use super::*;
+
+    #[test]
+    fn a_peer_of_the_reference_that_lists_no_pins_counts_as_down() {
+        let samples = [None, Some(Witness::New), Some(Witness::Level), Some(Witness::Ahead)];
+
+        assert_eq!(
+            samples.map(|sample| by_sample(sample, false).ok()),
+            [Some(Unanswered), Some(Unanswered), Some(Unsupported), None]
+        );
+    }
 
     #[test]
     fn a_peer_of_the_reference_does_not_stand_in_for_a_member_that_is_down() {
