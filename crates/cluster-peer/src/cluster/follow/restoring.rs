@@ -2,10 +2,11 @@
 //! next lookup would remove it again, or take its options.
 
 use crate::cluster::MainCluster;
+use crate::follow::restored_owner;
 use cluster_component::errors::ClusterError;
+use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
-use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::Followed;
 use cluster_types::{Edit, Owner, Pin, Purpose, Requests};
 
@@ -20,7 +21,7 @@ pub(in crate::cluster) enum Source {
 
 /// The request that a restore sets.
 pub(in crate::cluster) struct Restoring {
-    /// The shared one, if a version becomes an ordinary pin.
+    /// Another one than before, if a version becomes an ordinary pin.
     pub(in crate::cluster) owner: Owner,
     pin: Pin,
     purpose: Purpose,
@@ -51,7 +52,7 @@ impl MainCluster {
                 continue;
             }
             if !versions.is_empty() || self.parts.connector.resolve(path).await.ok() != Some(pin.cid) {
-                return self.as_ordinary(pin).await;
+                return Ok(self.as_ordinary(pin, path));
             }
             records.extend(self.follow_again(&mut pin, path, *followed, &following)?);
         }
@@ -82,16 +83,10 @@ impl MainCluster {
         Ok([following.start(version), vec![following.made(version, terms)]].concat())
     }
 
-    async fn as_ordinary(&self, version: Pin) -> Result<Restoring, ClusterError> {
-        let mut pin = follow::unfollowed(version);
+    /// It gets an owner of its own. As the shared request, it would rename a client's pin, or keep that from being restored.
+    fn as_ordinary(&self, version: Pin, path: &str) -> Restoring {
+        let mut pin = Pin { timestamp: self.parts.clock.now().wall, ..follow::unfollowed(version) };
         pin.options.pin_update = None;
-        if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
-            if shared.max_depth == -1 {
-                pin.max_depth = shared.max_depth;
-                pin.options.mode = shared.options.mode;
-            }
-            requests::extend(&mut pin, &follow::unfollowed(shared), false);
-        }
-        Ok(Restoring { owner: Owner::SHARED, pin, purpose: Purpose::Upload, records: Vec::new() })
+        Restoring { owner: restored_owner(path), pin, purpose: Purpose::Extend, records: Vec::new() }
     }
 }

@@ -41,6 +41,27 @@ fn a_restored_version_stays_also_if_it_is_outdated() {
 }
 
 #[test]
+fn a_restored_version_leaves_the_pin_of_a_client_as_it_was_in_either_order() {
+    for is_version_first in [true, false] {
+        let cluster = following();
+        point(&cluster, &[0, 1, 2], 2);
+        assert_eq!(pinned(&cluster), [2]);
+        let deposit = Pin::new(cid(1), PinOptions { name: "deposit".into(), ..PinOptions::default() });
+        cluster.ask(0, |c| async move { c.pin(deposit).await }).expect("pinned");
+        cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+        let mut trash: Vec<_> = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list");
+        trash.sort_by_key(|removed| removed.owner.is_followed() != is_version_first);
+        assert_eq!(trash.len(), 2);
+
+        for removed in trash {
+            assert_eq!(cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("restored").error, "");
+        }
+
+        assert_eq!(cluster.stored(0, 1).expect("pinned").options.name, "deposit");
+    }
+}
+
+#[test]
 fn a_restore_says_what_a_version_becomes_and_keeps_the_last_terms() {
     let cluster = following();
     point(&cluster, &[0, 1, 2], 2);
@@ -55,7 +76,7 @@ fn a_restore_says_what_a_version_becomes_and_keeps_the_last_terms() {
         let removed = first.clone();
         cluster.ask(0, |c| async move { c.restore(removed, true).await }).expect("planned").owner
     };
-    assert_eq!(owner(), Owner::SHARED);
+    assert_eq!(owner().as_str(), format!("restored:{PATH}"));
     point(&cluster, &[0, 1, 2], 1);
     assert_eq!(owner(), Owner::followed(PATH));
 
