@@ -400,6 +400,8 @@ fn main_component(
     Used { consensus, connector, monitor, sizes }: &Used,
     tracker: Arc<dyn PinTracker>,
 ) -> MainCluster {
+    let of_rest = configuration.restapi.iter().flat_map(|api| api.user_names());
+    let of_pinsvc = configuration.pinsvcapi.iter().flat_map(|api| api.user_names());
     let parts = cluster_peer::cluster::Parts {
         rpc: base.rpc.clone(),
         consensus: Arc::clone(consensus),
@@ -413,6 +415,7 @@ fn main_component(
         network: Arc::clone(&base.host) as Arc<dyn Network>,
         store: Arc::clone(&base.store),
         tracer: base.tracer.clone(),
+        configured_users: of_rest.chain(of_pinsvc).cloned().collect(),
     };
     MainCluster::new(configuration.cluster.clone(), parts)
 }

@@ -251,6 +251,11 @@ impl<K: Kind> ApiConfig<K> {
         self.basic_auth_credentials.is_some() || !self.users.is_empty()
     }
 
+    /// The names of the users of this section.
+    pub fn user_names(&self) -> impl Iterator<Item = &String> {
+        self.basic_auth_credentials.iter().flat_map(BTreeMap::keys).chain(self.users.keys())
+    }
+
     /// The users of this section, if it has any, with their tokens from the peer's folder.
     ///
     /// # Errors

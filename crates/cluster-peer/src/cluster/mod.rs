@@ -75,7 +75,7 @@ use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
 use parking_lot::Mutex;
 use replacing::Replaced;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -120,6 +120,8 @@ pub struct Parts {
     pub store: Arc<dyn Datastore>,
     /// Receives traces.
     pub tracer: Tracer,
+    /// The names of the users in the configuration. They have no records, and are no tenants.
+    pub configured_users: BTreeSet<String>,
 }
 
 impl Parts {
@@ -143,7 +145,7 @@ pub struct MainCluster {
     ready: watch::Sender<bool>,
     arrival: watch::Sender<Arrival>,
     /// The members that can have the first pinset, until it is here.
-    awaited: Mutex<Option<std::collections::BTreeSet<PeerId>>>,
+    awaited: Mutex<Option<BTreeSet<PeerId>>>,
     /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.

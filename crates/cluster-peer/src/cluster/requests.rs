@@ -160,12 +160,14 @@ impl MainCluster {
         Ok(after)
     }
 
-    /// The owners who cannot choose copies: users of the Pinning Service API, unless they are tenants.
+    /// The owners who cannot choose copies: users of the Pinning Service API, unless they are tenants. An unknown user
+    /// can be one, because a request can arrive before the record of its user.
     fn without_choice(&self, requests: &Requests) -> Result<Vec<Owner>, ClusterError> {
         blocking(|| {
             let mut owners = Vec::new();
             for owner in requests.by_owner.keys().filter(|owner| owner.is_user()) {
-                if self.ledger.rights(owner)?.is_none_or(|rights| !rights.tenant) {
+                let is_configured = owner.user_name().is_some_and(|name| self.parts.configured_users.contains(name));
+                if self.ledger.rights(owner)?.map_or(is_configured, |rights| !rights.tenant) {
                     owners.push(owner.clone());
                 }
             }

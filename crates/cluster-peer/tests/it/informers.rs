@@ -82,6 +82,7 @@ impl World {
             network: port,
             store: Arc::new(MemoryStore::new()),
             tracer: Tracer::default(),
+            configured_users: Default::default(),
         };
         let cluster = Arc::new(MainCluster::new(ClusterConfig::default(), parts));
         rpc.bind(cluster.components(None));

@@ -8,7 +8,6 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Block, Clock, sleep};
 use cluster_peer::cluster::MainCluster;
 use cluster_testkit::{Chance, Scheduler};
-use cluster_types::account::{self, Account};
 use cluster_types::pin_change::PinChange;
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
@@ -290,13 +289,6 @@ async fn carry_out(
     let cid = uploads::root(order.item);
     let tenant = Arc::clone(&cluster).tenant(Owner::user(TENANT));
     match order.action {
-        // Nobody can log in at a peer that lacks the users.
-        Action::Pin(options)
-            if options.copies.is_some()
-                && Account::read(&cluster.records(account::prefix(TENANT)).await?, TENANT).is_none() =>
-        {
-            return Ok(Answer::Refused);
-        }
         Action::Pin(options) => drop(cluster.pin(pin_with(cid, options)).await?),
         Action::Extend(options) => drop(cluster.request(Owner::SHARED, pin_with(cid, options), Purpose::Extend).await?),
         Action::Upload(owner, options) => match adder {

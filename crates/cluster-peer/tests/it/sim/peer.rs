@@ -44,6 +44,9 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A user of every peer's configuration.
+pub(super) const CONFIGURED_USER: &str = "dee";
+
 /// More than a start or a stop can take, in simulated time.
 const START_MAX: Duration = Duration::from_secs(120);
 
@@ -379,6 +382,7 @@ impl Peer {
             network: port as Arc<dyn Network>,
             store: Arc::clone(&self.store) as Arc<dyn Datastore>,
             tracer: Tracer::default(),
+            configured_users: [CONFIGURED_USER.to_owned()].into(),
         };
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
         let _off_if_the_disk_fails = cluster.open_feed(&Chance::new(0));

@@ -1,7 +1,7 @@
 //! Several owners want one CID, with raft and with crdt.
 
 use super::cluster::{Cluster, cid, copies};
-use super::peer::{Setup, setup};
+use super::peer::{CONFIGURED_USER, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::Pins as _;
 use cluster_component::errors::ClusterError;
@@ -106,17 +106,28 @@ fn an_upload_neither_shortens_the_life_of_a_pin_nor_lowers_its_copies() {
 #[test]
 fn pinning_again_replaces_uploads_and_sets_the_copies_of_users_and_unpinning_removes_all() {
     for cluster in clusters() {
-        for owner in [Owner::uploader("ann"), Owner::user("ben")] {
+        for owner in [Owner::uploader("ann"), Owner::user(CONFIGURED_USER)] {
             cluster.request(owner, 1, copies(3)).expect("pinned");
         }
 
         cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), copies(2))).await }).expect("pinned");
 
         let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
-        assert_eq!(Vec::from_iter(requests.by_owner.into_keys()), [Owner::SHARED, Owner::user("ben")]);
+        assert_eq!(Vec::from_iter(requests.by_owner.into_keys()), [Owner::SHARED, Owner::user(CONFIGURED_USER)]);
         assert_eq!(cluster.copies_after(30, 1), 2);
         cluster.ask(1, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
         assert_eq!(cluster.copies_after(10, 1), 0);
+    }
+}
+
+#[test]
+fn pinning_again_leaves_the_copies_of_a_user_whose_record_has_not_arrived() {
+    for cluster in clusters() {
+        cluster.request(Owner::user("ben"), 1, copies(3)).expect("pinned");
+
+        cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), copies(1))).await }).expect("pinned");
+
+        assert_eq!(cluster.copies_after(30, 1), 3);
     }
 }
 
