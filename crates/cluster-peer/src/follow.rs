@@ -6,18 +6,13 @@ use cluster_component::errors::ClusterError;
 use cluster_component::tasks::lock_blocking;
 use cluster_core::pinset::follow;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, Pin};
+use cluster_types::{Cid, Pin};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-
-/// The owner of the versions of a name that were restored as ordinary pins.
-pub(crate) fn restored_owner(path: &str) -> Owner {
-    Owner::from_text(format!("restored:{path}"))
-}
 
 /// The names that pins follow.
 pub(crate) struct FollowedNames {

@@ -16,6 +16,7 @@ const REQUEST: u64 = 1_000;
 
 const USER: &str = "user:";
 const UPLOADER: &str = "upload:";
+const RESTORED: &str = "restored:";
 
 /// The most bytes of the key of a record, and of its value. Every member keeps all records.
 pub const RECORD_KEY_BYTES_MAX: usize = 1 << 10;
@@ -48,6 +49,12 @@ impl Owner {
         Self(format!("{KEY_PREFIX}{path}"))
     }
 
+    /// The owner of the versions of this name that were restored as ordinary pins.
+    #[must_use]
+    pub fn restored(path: &str) -> Self {
+        Self(format!("{RESTORED}{path}"))
+    }
+
     /// Whether it is a [user](Self::user).
     #[must_use]
     pub fn is_user(&self) -> bool {
@@ -66,10 +73,11 @@ impl Owner {
         self.0.starts_with(KEY_PREFIX)
     }
 
-    /// Whether pinning the CID again replaces its request: that of the shared owner, and those of uploaders.
+    /// Whether pinning the CID again replaces its request: that of the shared owner, of an uploader, or of a restored
+    /// version.
     #[must_use]
     pub fn is_replaceable(&self) -> bool {
-        self.0.is_empty() || self.0.starts_with(UPLOADER)
+        self.0.is_empty() || self.0.starts_with(UPLOADER) || self.0.starts_with(RESTORED)
     }
 
     /// The owner with this stored form.

@@ -188,6 +188,14 @@ pub fn unfollowed(mut pin: Pin) -> Pin {
     pin
 }
 
+/// Who gets a version that is restored as an ordinary pin. As the shared request, it would rename a client's pin, or keep
+/// that from being restored. But peers that know no requests keep that very pin and the version in one.
+#[must_use]
+pub fn ordinary_owner(version: &Pin, path: &str) -> Owner {
+    let is_also_pinned = version.options.metadata.iter().any(|metadata| metadata.contains_key(KEY_PINNED_BEFORE));
+    if is_also_pinned { Owner::SHARED } else { Owner::restored(path) }
+}
+
 /// What remains of a request when it is not a version of this name any more. `None`: nothing.
 #[must_use]
 pub fn released(mut pin: Pin, path: &str) -> Option<Pin> {

@@ -7,7 +7,8 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash::{self, Trash};
-use cluster_core::pinset::requests;
+use cluster_core::pinset::{follow, requests};
+use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{Cid, Owner, Pin, PinOptions, PinType};
@@ -52,7 +53,10 @@ impl Feed {
     fn next_removed(&self, query: &mut TrashQuery) -> Result<Option<Vec<Removed>>, ClusterError> {
         let Some(mut page) = Trash::load(&*self.store)?.find(&*self.store, query)? else { return Ok(None) };
         let is_back = |removed: &Removed| {
-            self.state.requests(&removed.pin.cid).is_ok_and(|now| now.by_owner.contains_key(&removed.owner))
+            let Removed { owner, pin, .. } = removed;
+            let ordinary = Followed::all(&pin.options).map(|(path, _)| follow::ordinary_owner(pin, path));
+            let mut owners = ordinary.chain([owner.clone()]);
+            self.state.requests(&pin.cid).is_ok_and(|now| owners.any(|owner| now.by_owner.contains_key(&owner)))
         };
         page.retain(|removed| matches!(removed.pin.kind, PinType::Data | PinType::Meta) && !is_back(removed));
         Ok(Some(page))

@@ -2,7 +2,6 @@
 //! next lookup would remove it again, or take its options.
 
 use crate::cluster::MainCluster;
-use crate::follow::restored_owner;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
@@ -83,10 +82,10 @@ impl MainCluster {
         Ok([following.start(version), vec![following.made(version, terms)]].concat())
     }
 
-    /// It gets an owner of its own. As the shared request, it would rename a client's pin, or keep that from being restored.
     fn as_ordinary(&self, version: Pin, path: &str) -> Restoring {
+        let owner = follow::ordinary_owner(&version, path);
         let mut pin = Pin { timestamp: self.parts.clock.now().wall, ..follow::unfollowed(version) };
         pin.options.pin_update = None;
-        Restoring { owner: restored_owner(path), pin, purpose: Purpose::Extend, records: Vec::new() }
+        Restoring { owner, pin, purpose: Purpose::Extend, records: Vec::new() }
     }
 }

@@ -41,6 +41,33 @@ fn a_restored_version_stays_also_if_it_is_outdated() {
 }
 
 #[test]
+fn a_version_that_is_restored_as_an_ordinary_pin_leaves_the_trash_and_is_replaced_by_a_pin() {
+    let cluster = following();
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+
+    restore(&cluster, 1);
+
+    assert_eq!(cluster.ask(0, |c| c.trash(Default::default()).try_concat()), Ok(Vec::new()));
+    cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), PinOptions::default())).await }).expect("pinned");
+    let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+    assert_eq!(Vec::from_iter(requests.by_owner.into_keys()), [Owner::SHARED]);
+}
+
+#[test]
+fn a_shared_request_that_was_a_pin_and_a_version_is_restored_as_that_pin() {
+    let cluster = following();
+    let mut both = Pin::new(cid(2), PinOptions::default());
+    Followed::default().set(&mut both.options, PATH);
+    both.options.metadata.get_or_insert_default().insert(cluster_types::follow::KEY_PINNED_BEFORE.into(), "yes".into());
+
+    cluster.ask(0, |c| async move { c.request(Owner::SHARED, both, Purpose::Missing).await }).expect("restored");
+
+    let requests = cluster.ask(0, |c| async move { c.requests(cid(2)).await }).expect("read");
+    assert_eq!(Vec::from_iter(requests.by_owner.into_keys()), [Owner::SHARED]);
+}
+
+#[test]
 fn a_restored_version_leaves_the_pin_of_a_client_as_it_was_in_either_order() {
     for is_version_first in [true, false] {
         let cluster = following();
