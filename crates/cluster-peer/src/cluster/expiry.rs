@@ -195,7 +195,7 @@ impl MainCluster {
     async fn read_expiries(&self, expiries: &mut Expiries) -> Result<(), ClusterError> {
         expiries.clear();
         self.overlaps.lock().begin_reading();
-        let mut pages = self.list_entries();
+        let mut pages = self.list_entries(None);
         while let Some(page) = pages.next().await {
             let entries = page.inspect_err(|error| tracing::warn!(%error, "cannot list the expiring pins"))?;
             entries.iter().for_each(|entry| self.note_entry(expiries, entry));

@@ -2,12 +2,13 @@
 //! pin that is replaced meanwhile. So this copies a snapshot to a temporary file, and no slow client holds the datastore.
 
 use super::MainCluster;
+use super::tenant::only_of;
 use cluster_component::component::StateRead;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_types::StateEntry;
 use cluster_types::store::StoreError;
+use cluster_types::{Owner, Requests, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::future::ready;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
@@ -22,6 +23,14 @@ const MEMORY_BYTES: usize = 256 << 10;
 /// The snapshots at a time. The temporary folder can be in memory.
 static SNAPSHOTS: Semaphore = Semaphore::const_new(4);
 
+/// Those for tenants, who must not keep a backup from getting one.
+static TENANT_SNAPSHOTS: Semaphore = Semaphore::const_new(16);
+
+const DAMAGED: &str =
+    "the pinset of this peer has a damaged pin, so the export can lack one: ask the operator to repair it";
+
+type Entries = PageStream<StateEntry, ClusterError>;
+
 /// The stored form of each entry, after its length.
 struct Snapshot {
     entries: BufReader<SpooledTempFile>,
@@ -31,19 +40,38 @@ struct Snapshot {
 }
 
 impl MainCluster {
-    pub(super) fn export_entries(self: Arc<Self>) -> Result<PageStream<StateEntry, ClusterError>, ClusterError> {
-        self.check_first_pinset()?;
-        match blocking(|| Snapshot::of(&*self.state)) {
-            Ok(Some(snapshot)) => Ok(snapshot.pages()),
-            Ok(None) => Ok(self.list_entries()),
-            Err(cause) => self.unless_changed(cause),
-        }
+    /// With a tenant, only their requests.
+    pub(super) fn export_entries(self: Arc<Self>, tenant: Option<Owner>) -> Entries {
+        let is_for_tenant = tenant.is_some();
+        let list = async move {
+            self.check_first_pinset()?;
+            match blocking(|| Snapshot::of(&*self.state, tenant.as_ref())) {
+                Ok(Some(snapshot)) => Ok(snapshot.pages()),
+                Ok(None) => Ok(self.list_entries(tenant)),
+                Err(cause) => self.unless_changed(tenant, cause),
+            }
+        };
+        // The CID can be that of another tenant.
+        let without_cid = move |error| match error {
+            ClusterError::State(StateError::Damaged { .. }) if is_for_tenant => failure(DAMAGED.into()),
+            error => error,
+        };
+        stream::once(list).try_flatten().map_err(without_cid).try_filter(|page| ready(!page.is_empty())).boxed()
+    }
+
+    /// Reads page by page.
+    pub(super) fn list_entries(&self, tenant: Option<Owner>) -> Entries {
+        let pages = stream::try_unfold((Arc::clone(&self.state), None), |(state, after)| async move {
+            let page = state.requests_page(after.as_ref(), PAGE_MAX)?;
+            Ok(page.last().map(Requests::cid).map(|last| (page, (state, last))))
+        });
+        pages.map_ok(move |page| page.into_iter().filter_map(|all| entry_for(tenant.as_ref(), all)).collect()).boxed()
     }
 
     /// A pinset that rests needs no snapshot. So an export also works on a full disk.
-    fn unless_changed(self: Arc<Self>, cause: io::Error) -> Result<PageStream<StateEntry, ClusterError>, ClusterError> {
+    fn unless_changed(self: Arc<Self>, tenant: Option<Owner>, cause: io::Error) -> Result<Entries, ClusterError> {
         let before = blocking(|| self.state.digest())?;
-        let pages = self.list_entries();
+        let pages = self.list_entries(tenant);
         let end = async move {
             if blocking(|| self.state.digest())? == before {
                 // A list leaves damaged pins out.
@@ -55,18 +83,20 @@ impl MainCluster {
                  (retry, or set TMPDIR to a folder with more room)"
             )))
         };
-        Ok(pages.chain(stream::once(end)).try_filter(|page| ready(!page.is_empty())).boxed())
+        Ok(pages.chain(stream::once(end)).boxed())
     }
 }
 
 impl Snapshot {
     /// `None` if the state has no snapshots.
-    fn of(state: &dyn StateRead) -> io::Result<Option<Self>> {
-        let permit = SNAPSHOTS.try_acquire().map_err(|_| io::Error::other("too many exports are running"))?;
+    fn of(state: &dyn StateRead, tenant: Option<&Owner>) -> io::Result<Option<Self>> {
+        let permits = if tenant.is_some() { &TENANT_SNAPSHOTS } else { &SNAPSHOTS };
+        let permit = permits.try_acquire().map_err(|_| io::Error::other("too many exports are running"))?;
         let mut file = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES));
         let mut written = Ok(());
         let has_snapshots = state.visit_snapshot(&mut |requests| {
-            let stored = StateEntry::from(requests).to_proto();
+            let Some(entry) = entry_for(tenant, requests) else { return ControlFlow::Continue(()) };
+            let stored = entry.to_proto();
             written = file.write_all(&stored.len().to_be_bytes()).and_then(|()| file.write_all(&stored));
             if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
@@ -81,7 +111,7 @@ impl Snapshot {
         Ok(Some(Self { entries: BufReader::new(file.into_inner()?), damaged, _permit: permit }))
     }
 
-    fn pages(mut self) -> PageStream<StateEntry, ClusterError> {
+    fn pages(mut self) -> Entries {
         let end = stream::iter(self.damaged.take().map(|error| Err(error.into())));
         let pages = stream::try_unfold(self, |mut this| {
             ready(blocking(|| this.next_page()).map(|page| (!page.is_empty()).then_some((page, this))))
@@ -104,6 +134,13 @@ impl Snapshot {
             page.push(StateEntry::from_proto(&stored).map_err(io::Error::other)?);
         }
         Ok(page)
+    }
+}
+
+fn entry_for(tenant: Option<&Owner>, all: Requests) -> Option<StateEntry> {
+    match tenant {
+        Some(owner) => all.by_owner.contains_key(owner).then(|| only_of(owner, &all).into()),
+        None => Some(all.into()),
     }
 }
 

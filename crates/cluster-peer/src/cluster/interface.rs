@@ -108,7 +108,7 @@ impl Pins for MainCluster {
     }
 
     fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
-        futures::stream::once(async { self.export_entries() }).try_flatten().boxed()
+        self.export_entries(None)
     }
 
     fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {

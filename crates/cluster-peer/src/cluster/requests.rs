@@ -7,29 +7,18 @@ use super::pin::invalid;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::pinset::follow;
 use cluster_core::pinset::requests::{self, names_copies};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use std::sync::Arc;
 
 impl MainCluster {
     /// Reads the requests for a CID, together with the reads of other clients.
     pub(super) async fn stored_requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
         self.pin_log.requests(cid).await
-    }
-
-    /// All pins with their requests.
-    pub(super) fn list_entries(&self) -> PageStream<StateEntry, ClusterError> {
-        let pages = stream::try_unfold((Arc::clone(&self.state), None), |(state, after)| async move {
-            let page: Vec<StateEntry> =
-                state.requests_page(after.as_ref(), PAGE_MAX)?.into_iter().map(Into::into).collect();
-            Ok(page.last().map(StateEntry::cid).map(|last| (page, (state, last))))
-        });
-        pages.boxed()
     }
 
     /// The CIDs that a user has in common with other owners. If not all are remembered, the user's requests are read.

@@ -19,8 +19,7 @@ use cluster_types::search::PinQuery;
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
 use cluster_types::{
-    Cid, Edit, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, PinOptions, Purpose, Requests, StateEntry,
-    TrackerStatus,
+    Cid, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, PinOptions, Purpose, Requests, StateEntry, TrackerStatus,
 };
 use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -58,7 +57,7 @@ impl TenantView {
 }
 
 /// What an owner sees of the requests for a CID.
-fn only_of(owner: &Owner, all: &Requests) -> Requests {
+pub(super) fn only_of(owner: &Owner, all: &Requests) -> Requests {
     let Some(own) = all.by_owner.get(owner) else { return Requests::default() };
     Requests { by_owner: [(owner.clone(), own.clone())].into(), allocations: all.allocations.clone() }
 }
@@ -141,13 +140,7 @@ impl Pins for TenantView {
     }
 
     fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
-        let owner = self.owner.clone();
-        let entry = move |pin: Pin| {
-            let mut requests = Requests::default();
-            requests.apply(Edit::Request(owner.clone(), pin));
-            StateEntry::from(requests)
-        };
-        self.pins().map_ok(move |pins| pins.into_iter().map(&entry).collect()).boxed()
+        Arc::clone(&self.cluster).export_entries(Some(self.owner.clone()))
     }
 
     fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {
