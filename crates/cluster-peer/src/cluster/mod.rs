@@ -22,6 +22,7 @@ mod explain;
 mod export;
 mod follow;
 mod gc;
+mod gc_roots;
 mod graph;
 mod heartbeat;
 mod interface;

@@ -1,0 +1,114 @@
+//! What a garbage collection must keep in addition to the pins of the daemon.
+
+use super::MainCluster;
+use crate::census::{Asked, Question};
+use crate::former::{self, List};
+use crate::pintracker::Held;
+use cluster_component::PageStream;
+use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
+use cluster_core::pinset::leaving::is_settled;
+use cluster_core::pinset::replaced::Replacements;
+use cluster_types::{Cid, Pin, PinType, Placement};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::sync::Arc;
+
+/// How many roots the daemon is asked for at a time.
+const LOOKUPS_AT_ONCE: usize = 8;
+
+impl MainCluster {
+    /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
+    /// not confirm their copies, the pinset from before a cleanup, and uploads whose pins can be on their way. A CID can come
+    /// twice.
+    pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+        let lists = async move {
+            self.wait_while(Self::lacks_pinset).await?;
+            let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
+            let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
+            let given_up = self.give_up_partial_copies().await?;
+            let lacking = lacking
+                .map_ok(move |pins| pins.iter().map(|pin| pin.cid).filter(|cid| !given_up.contains(cid)).collect());
+            let former = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {
+                let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
+                Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
+            });
+            let restorable = self.restorable().await?;
+            let uploads = self.awaited_uploads();
+            let replacements = Arc::new(self.replacements()?);
+            let pins = Arc::clone(&self.state).list().err_into();
+            let unconfirmed =
+                pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
+            // Uploads come first: by the time that one has lost its row, its pin is here.
+            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed).chain(restorable);
+            Ok::<_, ClusterError>(lists.chain(stream::once(ready(Ok(unpinned)))))
+        };
+        stream::once(lists).try_flatten().boxed()
+    }
+
+    /// The trash, while most members do not answer: they can have restored a pin from theirs.
+    async fn restorable(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        if self.config.follower_mode || !self.feed.is_open() || self.planner.hears_half().await? {
+            return Ok(stream::empty().boxed());
+        }
+        tracing::warn!("most members do not answer, so garbage collection keeps the content of the trash");
+        Ok(Arc::clone(&self.feed).removed_cids())
+    }
+
+    /// The pins of this peer that its daemon does not list now. The tracker notices only later that a daemon has lost one.
+    async fn unheld(&self) -> PageStream<Pin, ClusterError> {
+        let held = Held::of(Arc::clone(&self.parts.connector)).await;
+        let without_held = move |mut pins: Vec<Pin>| {
+            pins.retain(|pin| !held.as_ref().is_ok_and(|held| held.has(pin)));
+            pins
+        };
+        self.planner.wanted_at(self.parts.rpc.me()).map_ok(without_held).boxed()
+    }
+
+    /// The roots of these pins, and of the versions that they replace, that can be the only copy.
+    async fn unconfirmed_roots(
+        self: Arc<Self>,
+        mut pins: Vec<Pin>,
+        replacements: Arc<Replacements>,
+    ) -> Result<Vec<Cid>, ClusterError> {
+        let stored = self.stored_without_pin(&pins, &replacements).await;
+        let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
+        pins.retain(|pin| asked.contains(&pin.cid));
+        let unconfirmed = self.unconfirmed(&pins).await?;
+        Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
+    }
+
+    /// The roots that the daemon can have of the pins of other peers, and of the versions that pins replace. Each comes
+    /// with the CID of its pin.
+    pub(super) async fn stored_without_pin(&self, pins: &[Pin], replacements: &Replacements) -> Vec<(Cid, Cid)> {
+        let me = self.parts.rpc.me();
+        let mut roots = Vec::new();
+        for pin in pins.iter().filter(|pin| pin.kind != PinType::Meta) {
+            let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
+            roots.extend(unpinned.map(|root| (root, pin.cid)));
+        }
+        let connector = &self.parts.connector;
+        let if_stored =
+            |(root, cid)| async move { connector.has_block(&root).await.unwrap_or(true).then_some((root, cid)) };
+        stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await
+    }
+
+    /// Those of these pins that have too few holders, or one that does not say that it has all of the content.
+    pub(super) async fn unconfirmed(&self, pins: &[Pin]) -> Result<BTreeSet<Cid>, ClusterError> {
+        let placed: BTreeMap<Cid, Placement> =
+            pins.iter().filter_map(|pin| Some((pin.cid, Placement::of(pin)?))).collect();
+        if placed.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let me = self.parts.rpc.me();
+        let facts = self.roster.facts_of_present().await?;
+        let mut asked = Asked::new();
+        for (cid, at) in &placed {
+            facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
+        }
+        asked.retain(|peer, _| !self.parts.rpc.is_silent(peer));
+        let tally = self.census.take(Question::Details, asked).await;
+        Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
+    }
+}
