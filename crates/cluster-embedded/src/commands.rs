@@ -1,7 +1,7 @@
 //! The node's side of the commands that do not concern pins or content: keys, names, files, blocks and the network.
 
 use crate::content::EmbeddedContent;
-use crate::grace::Grace;
+use crate::roots::Scope;
 use crate::store::BlockError;
 use crate::swarm::{Dht, Host, Search};
 use async_trait::async_trait;
@@ -21,7 +21,7 @@ use std::future::ready;
 #[async_trait]
 impl IpfsNode for EmbeddedContent {
     async fn remove_blocks(&self, cids: Vec<Cid>) -> Result<Vec<Removal>, ConnectorError> {
-        let remove = self.node.removing(&[Grace::Uploaded], move |node, roots| {
+        let remove = self.node.removing(Scope::Blocks, move |node, roots| {
             let cids: Vec<cid::Cid> = cids.iter().map(|cid| cid.0).collect();
             let removed = node.store.remove(&cids, roots)?;
             let result = |cid: &cid::Cid| match removed.iter().any(|gone| gone.hash() == cid.hash()) {

@@ -10,6 +10,7 @@ use crate::listing;
 use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
+use crate::roots::Scope;
 use crate::sources::Sources;
 use crate::store::{BlockError, Collected};
 use crate::swarm::{Host, forget_round};
@@ -209,7 +210,7 @@ impl Embedded {
     /// Collects garbage, except for what is in its grace. It waits for a collection that is running, which keeps what
     /// became garbage after it began.
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
-        let collected = self.node.removing(&[Grace::Uploaded, Grace::Unpinned], |node, roots| {
+        let collected = self.node.removing(Scope::Garbage, |node, roots| {
             let collected = node.store.collect(roots);
             if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
                 && node.note_damaged(roots.iter().copied().map(Cid))?

@@ -6,6 +6,7 @@ use crate::listing;
 use crate::node::Node;
 use crate::pins::{Pins, depth_of};
 use crate::store::{BlockError, Root};
+use cluster_component::component::GcRootsPort;
 use cluster_component::errors::ConnectorError;
 use cluster_types::store::StoreError;
 use cluster_types::{Cid, IpfsPinStatus};
@@ -16,6 +17,17 @@ use std::sync::Arc;
 /// The number of pins that are read from the pinset at a time.
 const ROOTS: usize = 1_000;
 
+const ALL_GRACES: [Grace; 2] = [Grace::Uploaded, Grace::Unpinned];
+
+/// What is removed.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    /// All garbage, with the partial copies that cannot finish.
+    Garbage,
+    /// The blocks that a client names, also during the grace after their unpin.
+    Blocks,
+}
+
 /// Called with each root. An error from it stops the listing.
 pub(crate) type OnRoot<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
 
@@ -23,21 +35,22 @@ pub(crate) type OnRoot<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
 pub(crate) type Roots<'a> = &'a dyn Fn(OnRoot<'_>) -> Result<(), BlockError>;
 
 impl Node {
-    /// Runs work that removes blocks, after any other such work. Content in one of these `graces` stays too.
+    /// Runs work that removes blocks, after any other such work.
     pub(crate) async fn removing<T: Send + 'static>(
         self: &Arc<Self>,
-        graces: &'static [Grace],
+        scope: Scope,
         remove: impl FnOnce(&Self, Roots<'_>) -> Result<T, BlockError> + Send + 'static,
     ) -> Result<T, ConnectorError> {
         self.check_pinset_is_back().await?;
         let turn = Arc::clone(&self.own.removing).lock_owned().await;
         // An upload can lose its lease while the roots are listed, and be too late for that list.
         let lease = self.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
-        let spared = self.spared().await?;
-        let given_up = match self.own.wanted.as_ref().and_then(|wanted| wanted.gc_roots.as_ref()) {
-            Some(gc_roots) => gc_roots.given_up().await?.into_iter().collect(),
-            None => BTreeSet::new(),
+        let (graces, given_up): (&[Grace], _) = match (scope, self.gc_roots()) {
+            (Scope::Blocks, _) => (&[Grace::Uploaded], BTreeSet::new()),
+            (Scope::Garbage, None) => (&ALL_GRACES, BTreeSet::new()),
+            (Scope::Garbage, Some(gc_roots)) => (&ALL_GRACES, gc_roots.give_up().await?),
         };
+        let spared = self.spared(&given_up).await?;
         let work = move |node: &Self| {
             let _held = (turn, lease);
             node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
@@ -50,13 +63,15 @@ impl Node {
         self.blocking(work).await
     }
 
+    fn gc_roots(&self) -> Option<&GcRootsPort> {
+        self.own.wanted.as_ref()?.gc_roots.as_ref()
+    }
+
     /// The roots that the cluster needs, and that are stored here without a pin.
-    async fn spared(self: &Arc<Self>) -> Result<Vec<Cid>, ConnectorError> {
+    async fn spared(self: &Arc<Self>, given_up: &BTreeSet<Cid>) -> Result<Vec<Cid>, ConnectorError> {
         let mut roots = Vec::new();
-        let Some(mut pages) = self.own.wanted.as_ref().and_then(|wanted| Some(wanted.gc_roots.as_ref()?.roots()))
-        else {
-            return Ok(roots);
-        };
+        let Some(gc_roots) = self.gc_roots() else { return Ok(roots) };
+        let mut pages = gc_roots.roots_without(given_up.clone());
         while let Some(page) = pages.try_next().await? {
             let unpinned = self.blocking(move |node| {
                 let mut found = Vec::new();

@@ -5,6 +5,7 @@ use crate::errors::{ClusterError, ConnectorError};
 use async_trait::async_trait;
 use cluster_types::{Cid, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// What a garbage collection must keep in addition to the pins of the daemon.
@@ -14,12 +15,17 @@ pub trait GcRoots: Send + Sync + 'static {
     /// It fails while the pinset is incomplete.
     fn roots(self: Arc<Self>) -> PageStream<Cid, ClusterError>;
 
-    /// The pins of this peer that keep no blocks unless they are among the [roots](Self::roots): their copies cannot finish.
+    /// The same, for a collection that has [given up](Self::give_up) these pins. They can be roots for other reasons.
+    fn roots_without(self: Arc<Self>, _given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
+        self.roots()
+    }
+
+    /// Gives up the copies of this peer that cannot finish, and returns their pins. Call this once per collection.
     ///
     /// # Errors
     /// When the pinset cannot be read.
-    async fn given_up(&self) -> Result<Vec<Cid>, ClusterError> {
-        Ok(Vec::new())
+    async fn give_up(&self) -> Result<BTreeSet<Cid>, ClusterError> {
+        Ok(BTreeSet::new())
     }
 
     /// Whether the pinset is complete again at a peer that lost its datastore at this time.
@@ -43,15 +49,22 @@ impl GcRootsPort {
     /// See [`GcRoots::roots`].
     #[must_use]
     pub fn roots(&self) -> PageStream<Cid, ConnectorError> {
-        stream::iter([self.bound().map(GcRoots::roots)]).try_flatten().map_err(not_collected).boxed()
+        self.roots_without(BTreeSet::new())
     }
 
-    /// See [`GcRoots::given_up`].
+    /// See [`GcRoots::roots_without`].
+    #[must_use]
+    pub fn roots_without(&self, given_up: BTreeSet<Cid>) -> PageStream<Cid, ConnectorError> {
+        let roots = self.bound().map(|roots| roots.roots_without(given_up));
+        stream::iter([roots]).try_flatten().map_err(not_collected).boxed()
+    }
+
+    /// See [`GcRoots::give_up`].
     ///
     /// # Errors
     /// When they are not known.
-    pub async fn given_up(&self) -> Result<Vec<Cid>, ConnectorError> {
-        self.bound().map_err(not_collected)?.given_up().await.map_err(not_collected)
+    pub async fn give_up(&self) -> Result<BTreeSet<Cid>, ConnectorError> {
+        self.bound().map_err(not_collected)?.give_up().await.map_err(not_collected)
     }
 
     /// See [`GcRoots::has_pinset_from`].

@@ -131,11 +131,10 @@ impl Blockstore {
     /// time, but none returns during a collection.
     fn check_no_disk_is_lost(&self) -> Result<(), BlockError> {
         self.disks.all.iter().for_each(Disk::check_marker);
-        let Some(disk) = self.disks.all.iter().find(|disk| disk.is_lost()) else { return Ok(()) };
+        let Some(disk) = self.lost_disk() else { return Ok(()) };
         Err(BlockError::Busy(format!(
-            "nothing was removed, because the disk {} cannot be used, and its blocks can refer to others: mount it, or \
-             remove it from ipfs_connector.embedded.disks, and restart the peer",
-            disk.name()
+            "nothing was removed, because the disk {disk} cannot be used, and its blocks can refer to others: mount it, or \
+             remove it from ipfs_connector.embedded.disks, and restart the peer"
         )))
     }
 

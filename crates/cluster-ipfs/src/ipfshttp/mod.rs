@@ -318,7 +318,7 @@ impl IpfsConnector for IpfsHttp {
         let collect = async {
             let _no_unpins = self.collecting.write().await;
             let Some(gc_roots) = &self.gc_roots else { return collect.await };
-            self.protect(gc_roots.roots()).await?;
+            self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;
             let collected = collect.await;
             self.stop_protecting().await;
             collected

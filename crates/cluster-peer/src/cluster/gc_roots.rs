@@ -22,12 +22,11 @@ impl MainCluster {
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
     /// not confirm their copies, the pinset from before a cleanup, and uploads whose pins can be on their way. A CID can come
     /// twice.
-    pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+    pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_while(Self::lacks_pinset).await?;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
-            let given_up = self.give_up_partial_copies().await?;
             let lacking = lacking
                 .map_ok(move |pins| pins.iter().map(|pin| pin.cid).filter(|cid| !given_up.contains(cid)).collect());
             let former = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {

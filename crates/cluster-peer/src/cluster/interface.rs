@@ -26,6 +26,7 @@ use cluster_types::{
     TrackerStatus,
 };
 use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -358,11 +359,15 @@ impl Reports for MainCluster {
 #[async_trait]
 impl GcRoots for MainCluster {
     fn roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
-        self.gc_roots()
+        self.gc_roots(BTreeSet::new())
     }
 
-    async fn given_up(&self) -> Result<Vec<Cid>, ClusterError> {
-        Ok(self.give_up_partial_copies().await?.into_iter().collect())
+    fn roots_without(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
+        self.gc_roots(given_up)
+    }
+
+    async fn give_up(&self) -> Result<BTreeSet<Cid>, ClusterError> {
+        self.give_up_partial_copies().await
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
