@@ -57,7 +57,7 @@ impl MainCluster {
 
     /// The pins of this peer that its daemon does not list now. The tracker notices only later that a daemon has lost one.
     async fn unheld(&self) -> PageStream<Pin, ClusterError> {
-        let held = Held::of(Arc::clone(&self.parts.connector)).await;
+        let held = Held::of(Arc::clone(&self.parts.connector), self.parts.clock.now().wall).await;
         let without_held = move |mut pins: Vec<Pin>| {
             pins.retain(|pin| !held.as_ref().is_ok_and(|held| held.has(pin)));
             pins

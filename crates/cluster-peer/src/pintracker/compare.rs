@@ -16,11 +16,14 @@ use futures::StreamExt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Only one list of the daemon with more pins than this is in memory at a time. At 100 million pins it takes 800 MB,
 /// and comparing it takes longer than the interval of `recover_all`.
 const LARGE_LIST: usize = 1_000_000;
+
+/// The turn to keep such a list.
+static LARGE_LIST_TURN: Semaphore = Semaphore::const_new(1);
 
 /// The multihash code of a CID that contains its data.
 const INLINED: u64 = 0;
@@ -97,8 +100,7 @@ impl TrackerShell {
     }
 
     async fn held_by_daemon(&self) -> Result<Held, ConnectorError> {
-        let since = self.now();
-        Held::read(Arc::clone(&self.parts.connector).pin_ls(&ROOTS), since, (LARGE_LIST, &self.large_list)).await
+        Held::of(Arc::clone(&self.parts.connector), self.now()).await
     }
 
     /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the
@@ -188,26 +190,26 @@ pub(crate) struct Held {
     /// Sorted. A tree would take half as much again.
     items: Vec<u64>,
     /// Makes other large lists wait.
-    turn: Option<OwnedSemaphorePermit>,
+    turn: Option<SemaphorePermit<'static>>,
 }
 
 impl Held {
-    /// Asks a daemon, for a caller that has no rows to compare.
-    pub(crate) async fn of(connector: Arc<dyn IpfsConnector>) -> Result<Self, ConnectorError> {
-        Self::read(connector.pin_ls(&ROOTS), Timestamp::ZERO, (usize::MAX, &Arc::new(Semaphore::new(1)))).await
+    /// Asks a daemon.
+    pub(crate) async fn of(connector: Arc<dyn IpfsConnector>, now: Timestamp) -> Result<Self, ConnectorError> {
+        Self::read(connector.pin_ls(&ROOTS), now, (LARGE_LIST, &LARGE_LIST_TURN)).await
     }
 
     /// Reads a list. Beyond `most` pins, it waits for its turn.
     async fn read(
         mut pages: PageStream<IpfsPin, ConnectorError>,
         since: Timestamp,
-        (most, turns): (usize, &Arc<Semaphore>),
+        (most, turns): (usize, &'static Semaphore),
     ) -> Result<Self, ConnectorError> {
         let mut held = Self { since, items: Vec::new(), turn: None };
         while let Some(page) = pages.next().await {
             held.items.extend(page?.iter().map(|pin| fingerprint(&pin.cid, pin.status == IpfsPinStatus::Direct)));
             if held.items.len() > most && held.turn.is_none() {
-                held.turn = Arc::clone(turns).acquire_owned().await.ok();
+                held.turn = turns.acquire().await.ok();
             }
         }
         blocking(|| held.items.sort_unstable());
@@ -255,10 +257,10 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_large_list_waits_until_another_large_one_is_dropped() {
-        let turns = Arc::new(Semaphore::new(1));
+        static TURNS: Semaphore = Semaphore::const_new(1);
         let read = |pins: u64| {
             let page = |number| Ok(vec![IpfsPin { cid: numbered_cid(number), status: IpfsPinStatus::Recursive }]);
-            Held::read(futures::stream::iter((0..pins).map(page)).boxed(), Timestamp::ZERO, (2, &turns))
+            Held::read(futures::stream::iter((0..pins).map(page)).boxed(), Timestamp::ZERO, (2, &TURNS))
         };
         let first = read(3).await.expect("listed");
         let mut second = std::pin::pin!(read(4));

@@ -44,8 +44,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 /// How often the machine is asked whether work is due, besides at every change.
@@ -127,8 +127,6 @@ pub(super) struct TrackerShell {
     /// Whether every pin has its row in the index. This is not certain before the first comparison, and after missed
     /// changes.
     pub(super) compared: AtomicBool,
-    /// The turn to keep a large list of the daemon's pins in memory.
-    pub(super) large_list: Arc<Semaphore>,
     /// Cancels work that is in flight or about to start.
     aborts: Mutex<BTreeMap<OpId, CancellationToken>>,
     /// Receives an event when a piece of work ends. The channel has no limit of its own, but it never holds more events
@@ -175,7 +173,6 @@ impl TrackerShell {
             share,
             answering: Answering::default(),
             compared: AtomicBool::new(false),
-            large_list: Arc::new(Semaphore::new(1)),
             aborts: Mutex::default(),
             ends,
             waiters: Waiters::default(),
