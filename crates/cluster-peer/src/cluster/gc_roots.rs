@@ -14,6 +14,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+pub(super) const TRASH_KEPT: &str = "the content of the trash stays, because a member that does not answer can have restored or \
+                                     renewed a pin: start it, or remove it with `ipfs-cluster-ctl peers rm`";
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
@@ -25,6 +29,8 @@ impl MainCluster {
     pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_while(Self::lacks_pinset).await?;
+            // First, because the other lists must have the changes that this brings.
+            let restorable = self.restorable().await;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
             let lacking = lacking
@@ -33,7 +39,6 @@ impl MainCluster {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
             });
-            let restorable = self.restorable().await?;
             let uploads = self.awaited_uploads();
             let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
@@ -46,13 +51,15 @@ impl MainCluster {
         stream::once(lists).try_flatten().boxed()
     }
 
-    /// The trash, while most members do not answer: they can have restored a pin from theirs.
-    async fn restorable(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
-        if self.config.follower_mode || !self.feed.is_open() || self.planner.hears_half().await? {
-            return Ok(stream::empty().boxed());
+    /// The trash, unless this peer has all changes that were acknowledged. One of them can restore or renew a pin.
+    async fn restorable(&self) -> PageStream<Cid, ClusterError> {
+        let is_kept = !self.config.follower_mode && self.feed.is_open() && !self.has_acknowledged_changes().await;
+        self.has_kept_trash.store(is_kept, Ordering::Relaxed);
+        if !is_kept {
+            return stream::empty().boxed();
         }
-        tracing::warn!("most members do not answer, so garbage collection keeps the content of the trash");
-        Ok(Arc::clone(&self.feed).removed_cids())
+        tracing::warn!("{TRASH_KEPT}");
+        Arc::clone(&self.feed).removed_cids()
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices only later that a daemon has lost one.

@@ -1,11 +1,14 @@
 //! Gets the changes that this peer has missed, for callers that conclude something from what the pinset lacks.
 
 use super::MainCluster;
+use crate::census::CALL_TIMEOUT;
 use cluster_component::component::CatchUp;
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
 use cluster_core::pinset::arrival::Witness;
 use cluster_types::PeerId;
 use futures::future::try_join_all;
+use std::collections::BTreeSet;
 
 const TOO_FEW: &str = "too few members say what they have, so this peer can lack changes of the pinset: retry, start those that \
                        are down, or remove them with `ipfs-cluster-ctl peers rm`";
@@ -38,6 +41,19 @@ impl MainCluster {
     pub(super) async fn has_changes_of_all(&self) -> Result<bool, ClusterError> {
         let mut members = self.roster.voters().await?;
         members.extend(self.known_members().into_iter().filter(|peer| self.roster.is_voter(peer)));
+        self.has_changes_of(members).await
+    }
+
+    /// Whether every acknowledged change is here. With raft, the leader knows them. With crdt, any member makes some alone.
+    pub(super) async fn has_acknowledged_changes(&self) -> bool {
+        let asking = async {
+            self.parts.consensus.wait_for_sync().await?;
+            self.has_changes_of(self.roster.voters().await?).await
+        };
+        in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await == Some(Ok(true))
+    }
+
+    async fn has_changes_of(&self, members: BTreeSet<PeerId>) -> Result<bool, ClusterError> {
         let answers = try_join_all(members.iter().map(|peer| self.catch_up_with(*peer))).await?;
         Ok(!answers.contains(&CatchUp::Unanswered))
     }

@@ -21,14 +21,6 @@ impl Planner {
         self.has_majority(|peer| async move { self.census.answers(&peer).await }).await
     }
 
-    /// Whether so many members answer that the others are no majority. Those without a ping are called too.
-    pub(crate) async fn hears_half(&self) -> Result<bool, ClusterError> {
-        let voters = self.roster.voters().await?;
-        let needed = voters.len().div_ceil(2);
-        let answers: FuturesUnordered<_> = voters.iter().map(|peer| self.census.answers(peer)).collect();
-        Ok(answers.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed)
-    }
-
     /// Whether more than half of the members are present and agree. Returns as soon as enough have.
     pub(super) async fn has_majority<F>(&self, agrees: impl Fn(PeerId) -> F) -> Result<bool, ClusterError>
     where

@@ -3,6 +3,7 @@
 use super::cluster::Cluster;
 use super::embedded::file;
 use super::peer::{Setup, setup};
+use super::raft::founded_by;
 use super::replacements::moving;
 use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _};
 use cluster_component::errors::ClusterError;
@@ -61,16 +62,39 @@ fn a_collection_keeps_a_pin_that_the_daemon_has_just_lost() {
 }
 
 #[test]
-fn a_collection_keeps_the_trash_while_most_members_do_not_answer() {
-    let cluster = Cluster::of(3, &setup(-1, -1));
-    let removed = cluster.pin(0, 1).cid;
-    cluster.run(30);
-    cluster.ask(0, move |c| async move { c.unpin(&removed).await }).expect("unpinned");
-    cluster.run(5);
+fn a_collection_keeps_the_trash_while_a_member_can_have_restored_a_pin() {
+    for (raft, by_majority) in [(None, true), (Some(founded_by(3)), false)] {
+        let cluster = Cluster::of(3, &Setup { raft, ..setup(-1, -1) });
+        let removed = cluster.pin(0, 1).cid;
+        cluster.run(30);
+        cluster.ask(0, move |c| async move { c.unpin(&removed).await }).expect("unpinned");
+        cluster.run(5);
+        let is_kept = |at| cluster.ask(at, |c| c.roots().try_concat()).expect("listed") == [removed];
+        assert_eq!([1, 2].map(is_kept), [false, false]);
 
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+        cluster.run(120);
+
+        assert_eq!([1, 2].map(is_kept), [by_majority, true]);
+    }
+}
+
+#[test]
+fn sim_a_pin_that_was_renewed_behind_a_partition_has_its_content_after_a_collection() {
+    let cluster = Cluster::of(3, &Setup { embeds: true, repins: false, ..setup(1, 1) });
+    store(&cluster, 0, file(0));
+    let pin = Pin { allocations: vec![cluster.id(0)], ..Pin::new(root(0), cluster.expiring_in(60)) };
+    let renewed = Pin { options: PinOptions::default(), ..pin.clone() };
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    cluster.run(10);
     cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.ask(2, |c| async move { c.pin(renewed).await }).expect("pinned");
+    cluster.run(900);
 
-    assert_eq!([1, 2].map(|at| cluster.ask(at, |c| c.roots().try_concat())), [Ok(vec![]), Ok(vec![removed])]);
+    let collected = cluster.ask(0, |c| async move { c.repo_gc_local().await }).expect("collected");
+
+    assert!(matches!(&collected.keys[..], [row] if row.error.contains("trash stays")), "{collected:?}");
+    assert_eq!(cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(0))), Some(true));
 }
 
 #[test]
