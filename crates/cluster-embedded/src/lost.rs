@@ -88,8 +88,9 @@ impl Node {
         };
         if !is_back {
             return Err(ConnectorError::Forbidden(format!(
-                "no garbage is collected, because this peer has lost its datastore, and its pinset is not back yet: start the \
-                 other members, or restore the pinset. If the pinset is complete, delete {}",
+                "no garbage is collected, because this peer has lost its datastore, and its pinset is not back yet, or a \
+                 pin of it has no copy: start the other members, or restore what is missing. If nothing more can come \
+                 back, delete {}",
                 path.display()
             )));
         }

@@ -28,7 +28,8 @@ pub trait GcRoots: Send + Sync + 'static {
         Ok(BTreeSet::new())
     }
 
-    /// Whether the pinset is complete again at a peer that lost its datastore at this time.
+    /// Whether the pinset is complete again at a peer that lost its datastore at this time, and none of its own
+    /// pins has lost content.
     ///
     /// # Errors
     /// When the pinset cannot be read.

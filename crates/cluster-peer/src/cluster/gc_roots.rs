@@ -41,6 +41,7 @@ impl MainCluster {
             });
             let uploads = self.awaited_uploads();
             let replacements = Arc::new(self.replacements()?);
+            self.check_replaced_versions(&replacements).await?;
             let pins = Arc::clone(&self.state).list().err_into();
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));

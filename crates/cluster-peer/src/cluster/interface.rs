@@ -371,6 +371,8 @@ impl GcRoots for MainCluster {
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
-        Ok(self.is_pinset_back(time).await? && self.has_changes_of_all().await?)
+        Ok(self.is_pinset_back(time).await?
+            && self.has_changes_of_all().await?
+            && self.has_content_of_own_pins().await?)
     }
 }

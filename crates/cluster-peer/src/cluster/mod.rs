@@ -32,6 +32,7 @@ mod membership;
 mod merge;
 mod missed;
 mod only_copies;
+mod orphans;
 mod partial;
 mod pin;
 mod presence;

@@ -10,7 +10,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{Cid, DrainOrder, DrainState, Edit, Owner, Pin, PinOptions, Purpose};
+use cluster_types::{Cid, DrainOrder, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 
@@ -162,6 +162,46 @@ fn sim_the_versions_that_several_owners_replace_by_one_pin_all_stay() {
     assert_eq!(records(), 2);
     world.cluster.run(2 * 3_600);
     assert_eq!(records(), 0);
+}
+
+#[test]
+fn sim_nothing_is_collected_while_the_last_copy_of_a_replaced_version_lacks_its_root() {
+    let world = Replacing::new();
+    world.replace("ann", 0, 2).expect("replaced");
+    world.cluster.run(5);
+    let collects = |at| world.cluster.ask(at, |c| async move { c.repo_gc_local().await }).is_ok();
+    let damage_root = |at: usize| {
+        let root = file(0).pop().expect("a root").data;
+        for path in world.cluster.peers[at].node.iter().flat_map(|node| node.segments()) {
+            let mut bytes = std::fs::read(&path).expect("read");
+            if let Some(place) = bytes.windows(root.len()).position(|window| window == root) {
+                bytes[place] ^= 1;
+                std::fs::write(path, bytes).expect("written");
+            }
+        }
+    };
+
+    damage_root(1);
+    assert!(collects(1));
+    damage_root(0);
+    assert!(!collects(0));
+
+    store(&world.cluster, 0, file(0).split_off(file(0).len() - 1));
+    assert_eq!(world.kept(), [true, true]);
+}
+
+#[test]
+fn sim_a_lost_pinset_is_not_back_while_one_of_its_pins_lacks_its_root() {
+    let cluster = Cluster::of(1, &Setup { embeds: true, ..setup(-1, -1) });
+    let pin = Pin { timestamp: Timestamp::from_unix(1, 0), ..Pin::new(root(0), PinOptions::default()) };
+    cluster.ask(0, |c| async move { c.request(Owner::SHARED, pin, Purpose::Missing).await }).expect("pinned");
+    cluster.run(30);
+    let is_back = || cluster.ask(0, |c| async move { c.has_pinset_from(Timestamp::from_unix(2, 0)).await });
+    assert_eq!(is_back(), Ok(false));
+
+    store(&cluster, 0, file(0));
+
+    assert_eq!(is_back(), Ok(true));
 }
 
 #[test]
