@@ -3,7 +3,7 @@
 use super::Context;
 use crate::failure::Failure;
 use crate::format::Show;
-use cluster_types::RepoGcKey;
+use cluster_types::{RepoGc, RepoGcKey};
 
 pub(super) async fn run(context: &Context, local: bool) -> Result<(), Failure> {
     let collected = context.client.repo_gc(local).await?;
@@ -11,6 +11,17 @@ pub(super) async fn run(context: &Context, local: bool) -> Result<(), Failure> {
     if collected.peer_map.values().flat_map(|peer| &peer.keys).any(RepoGcKey::reports_damage) {
         eprintln!("a pinned copy is damaged: its peer is looking for it (`ipfs-cluster-ctl verify --all` is faster)");
     }
-    let has_failed = !collected.peer_map.is_empty() && collected.peer_map.values().all(|peer| !peer.error.is_empty());
-    if has_failed { Err(Failure::Shown(1)) } else { Ok(()) }
+    let peers = collected.peer_map.len();
+    match collected.peer_map.values().filter(|peer| has_failed(peer)).count() {
+        0 => {}
+        failed if failed == peers => return Err(Failure::Shown(1)),
+        // As in the reference, one peer that is down does not fail the command.
+        failed => eprintln!("warning: {failed} of {peers} peers have collected nothing because of an error"),
+    }
+    Ok(())
+}
+
+/// A Kubo reports damage in a row, and then aborts.
+fn has_failed(peer: &RepoGc) -> bool {
+    !peer.error.is_empty() || peer.keys.iter().any(RepoGcKey::reports_damage)
 }

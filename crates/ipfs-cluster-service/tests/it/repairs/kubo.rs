@@ -51,7 +51,7 @@ fn proc_damage_that_aborts_the_collection_of_a_kubo_shows_in_the_status() {
 
     let run = peer.ctl(&["ipfs", "gc"]);
 
-    assert!(run.stderr.contains("verify --all"), "{run:?}");
+    assert!(run.code == 1 && run.stderr.contains("verify --all"), "{run:?}");
     until_damaged(&peer, &cid);
 }
 
