@@ -9,7 +9,7 @@ use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
-use crate::walk::{Walk, replaced_by};
+use crate::walk::{Walk, lacks_both, replaced_by};
 use bytes::Bytes;
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Cid, Pin, PinType, StateEntry};
@@ -146,18 +146,14 @@ impl<S: Source> Creation<'_, S> {
         let entry = manifest::parse_line(&line).ok_or_else(unreadable)?;
         let pin = entry.clone().into_pin().ok_or_else(unreadable)?;
         let lack = self.save_content(packer, &pin).await?;
-        if let Some(old) = replaced_by(&pin).filter(|_| lack.is_some())
-            && let Some(lack) = self.save_content(packer, &old).await?
-        {
-            self.job.note(format!("{}, which {} replaces, lacks content too: {lack}", old.cid, pin.cid)).await;
-        }
+        let lost_version = if lack.is_some() { self.save_replaced(packer, &pin).await? } else { None };
         match lack {
             None => {
                 self.job.count(|totals| totals.pins += 1);
                 self.whole.add(&entry)?;
             }
             // The backup has all that the cluster has ever had of it.
-            Some(_) if self.source.has_never_arrived(&pin).await? => {
+            Some(_) if lost_version.is_none() && self.source.has_never_arrived(&pin).await? => {
                 self.job.count(|totals| totals.pins += 1);
                 self.job
                     .note(format!("{} is saved without all of its content, which has never arrived", pin.cid))
@@ -165,7 +161,7 @@ impl<S: Source> Creation<'_, S> {
                 self.incomplete.add(&entry)?;
             }
             Some(lack) if self.source.is_pinned(pin.cid).await? => {
-                self.job.pin_failed(&pin, lack).await;
+                self.job.pin_failed(&pin, lost_version.unwrap_or(lack)).await;
                 self.incomplete.add(&entry)?;
             }
             Some(_) => {
@@ -174,6 +170,13 @@ impl<S: Source> Creation<'_, S> {
             }
         }
         Ok(())
+    }
+
+    /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.
+    async fn save_replaced(&self, packer: &Packer<'_>, pin: &Pin) -> Result<Option<String>> {
+        let Some(old) = replaced_by(pin) else { return Ok(None) };
+        let Some(lack) = self.save_content(packer, &old).await? else { return Ok(None) };
+        Ok(self.source.was_complete(&old).await?.then(|| lacks_both(&old, &lack)))
     }
 
     /// Returns what is lacking.

@@ -29,9 +29,10 @@ pub(crate) trait Source {
     async fn is_pinned(&self, cid: Cid) -> Result<bool>;
 
     /// Whether no peer has ever had all of its content.
-    async fn has_never_arrived(&self, _pin: &Pin) -> Result<bool> {
-        Ok(false)
-    }
+    async fn has_never_arrived(&self, pin: &Pin) -> Result<bool>;
+
+    /// Whether a peer is known to have had all of this content, which need not be pinned any more.
+    async fn was_complete(&self, pin: &Pin) -> Result<bool>;
 
     /// Reads blocks of a pin.
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found>;
@@ -139,6 +140,10 @@ impl Source for Members {
         Ok(self.rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await?)
     }
 
+    async fn was_complete(&self, pin: &Pin) -> Result<bool> {
+        was_complete(&self.rpc, pin).await
+    }
+
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found> {
         let mut found = Found::default();
         let mut must_fetch = false;
@@ -159,4 +164,9 @@ impl Source for Members {
         }
         Ok(found)
     }
+}
+
+/// See [`Source::was_complete`].
+pub(crate) async fn was_complete(rpc: &Rpc, pin: &Pin) -> Result<bool> {
+    Ok(rpc.call::<Cluster::PinSizes>(Target::Local, (vec![pin.clone()], false)).await? != [None])
 }

@@ -6,7 +6,8 @@ use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::walk::replaced_by;
+use crate::source::was_complete;
+use crate::walk::{lacks_both, replaced_by};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
@@ -71,7 +72,7 @@ impl Restorer<'_> {
         let outcome = self.restore_requests(saved).await?;
         let Outcome::Lacking(lack) = &outcome else { return Ok(outcome) };
         // It can have arrived after the backup.
-        if self.rpc.call::<Cluster::PinSizes>(Target::Local, (vec![pin.clone()], false)).await? != [None] {
+        if was_complete(self.rpc, pin).await? {
             return Ok(outcome);
         }
         self.job.note(format!("the content of {} had never arrived: {lack}", pin.cid)).await;
@@ -181,14 +182,23 @@ impl Restorer<'_> {
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
         drop(claim);
-        if let Some(old) = replaced_by(pin).filter(|_| lack.is_some()) {
-            send(&mut Reader::new(self.job, self.catalog, &old), &mut *ingest).await?;
-        }
+        let lost_version = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { None };
         ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
         }
-        Ok(lack.map_or(Outcome::Restored, Outcome::Lacking))
+        lost_version.map_or(Ok(lack.map_or(Outcome::Restored, Outcome::Lacking)), |text| Err(failure(text)))
+    }
+
+    /// Sends the version that a pin without content replaces, if the backup has it. Returns what is lacking of that.
+    async fn send_replaced(&self, pin: &Pin, ingest: &mut dyn Ingest) -> Result<Option<String>> {
+        let Some(old) = replaced_by(pin) else { return Ok(None) };
+        if self.catalog.get(old.cid)?.is_none() {
+            return Ok(None);
+        }
+        let mut reader = Reader::new(self.job, self.catalog, &old);
+        send(&mut reader, ingest).await?;
+        Ok(reader.lack().map(|lack| lacks_both(&old, &lack)))
     }
 
     /// The requests that the cluster has for the CID of a saved pin.

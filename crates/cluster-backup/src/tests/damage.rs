@@ -1,9 +1,9 @@
 //! Objects change, shrink and vanish.
 
-use super::world::World;
+use super::world::{AWAITED, World, block, pin};
 use crate::manifest::{self, MANIFEST, STARTED};
 use crate::{index, pack};
-use cluster_types::backup::BackupState::{Complete, Damaged};
+use cluster_types::backup::BackupState::{Complete, Damaged, Incomplete};
 
 async fn backed_up() -> World {
     let world = World::with(&[1, 2, 3, 4]);
@@ -86,5 +86,18 @@ async fn a_location_with_a_newer_format_is_not_changed() {
 
     for error in [world.prune(1).await.unwrap_err(), world.create(1).await.unwrap_err()] {
         assert!(error.to_string().contains("has format 2"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_incomplete_if_a_pin_without_content_replaces_a_version_that_is_lost() {
+    for (old, state) in [(1, Complete), (2, Incomplete), (AWAITED[1], Complete)] {
+        let world = World::with(&[1, 2]);
+        world.blocks.borrow_mut().remove(&block(2, 1).0);
+        let mut new = pin(AWAITED[0]);
+        new.options.pin_update = Some(pin(old).cid);
+        *world.pins.borrow_mut() = vec![new];
+
+        assert_eq!(world.create(1).await.unwrap().state, state, "{old}");
     }
 }

@@ -24,6 +24,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
+/// The files whose content has never arrived.
+pub(super) const AWAITED: [u8; 2] = [254, 255];
+
 pub(super) struct World {
     store: Arc<InMemory>,
     pub(super) pins: RefCell<Vec<Pin>>,
@@ -161,6 +164,14 @@ impl Source for World {
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool> {
         Ok(self.pins.borrow().iter().any(|pin| pin.cid == cid))
+    }
+
+    async fn has_never_arrived(&self, asked: &Pin) -> Result<bool> {
+        Ok(AWAITED.iter().any(|file| pin(*file).cid == asked.cid))
+    }
+
+    async fn was_complete(&self, pin: &Pin) -> Result<bool> {
+        Ok(!self.has_never_arrived(pin).await?)
     }
 
     async fn blocks(&self, _: &Pin, cids: &[Cid]) -> Result<Found> {

@@ -99,7 +99,8 @@ impl BlockIngest {
 #[async_trait]
 impl Ingest for BlockIngest {
     async fn send(&mut self, mut blocks: Blocks) -> Result<(), ClusterError> {
-        let peers = self.allocations.clone();
+        // A peer that has failed to store earlier blocks stays out.
+        let peers = if self.stored.is_empty() { self.allocations.clone() } else { self.stored.clone() };
         // Connectors refuse a stream without blocks. Content that is inlined in its CID has none.
         let Some(first) = blocks.try_next().await? else {
             self.stored = peers;

@@ -6,7 +6,7 @@ use super::WRITTEN_AT_ONCE;
 use crate::cluster::MainCluster;
 use crate::usage::{Queue, known};
 use async_trait::async_trait;
-use cluster_component::errors::{ClusterError, StateError};
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
@@ -15,6 +15,7 @@ use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::copies::{self, CopyState, Counting};
 use cluster_types::{Cid, Edit, Pin, PinType};
 use futures::TryStreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -153,14 +154,15 @@ impl CatchingUp {
         Ok(())
     }
 
-    /// The records whose CID is neither pinned nor in the trash. A restore from there must not make lost content one that
-    /// has never arrived.
-    fn left_over(&self, records: impl IntoIterator<Item = (Cid, String)>) -> Result<Vec<(Cid, String)>, StateError> {
+    /// The records whose CID is neither pinned, being replaced, nor in the trash. A restore from there must not make lost
+    /// content one that has never arrived.
+    fn left_over(&self, records: impl IntoIterator<Item = (Cid, String)>) -> Result<Vec<(Cid, String)>, ClusterError> {
         let cluster = &*self.cluster;
         let has_trash = cluster.feed.is_open() && !cluster.config.trash_retention.get().is_zero();
+        let replaced = BTreeSet::from_iter(cluster.replacements()?.pairs().map(|(_, old)| old));
         blocking(|| {
             let mut left = Vec::new();
-            for (cid, key) in records {
+            for (cid, key) in records.into_iter().filter(|(cid, _)| !replaced.contains(cid)) {
                 if !cluster.state.contains(&cid)? && (!has_trash || trash::has_forgotten(&*cluster.parts.store, &cid)?)
                 {
                     left.push((cid, key));

@@ -199,6 +199,13 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     second.compare(&files);
     second.compare(&replaced);
 
+    for pack in fs::read_dir(folder.path().join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
+        let mut bytes = fs::read(&pack).expect("read");
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(pack, bytes).expect("written");
+    }
+    second.ctl(3, &format!("backup restore {UNKNOWN}"));
     fs::remove_dir_all(folder.path().join("packs")).expect("removed");
     second.ctl(3, &format!("backup restore {UNKNOWN}"));
 }
