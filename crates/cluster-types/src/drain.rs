@@ -47,7 +47,8 @@ pub struct DrainProgress {
     pub peername: String,
     /// Whether the peer answers. If not, only `only_copies` is known.
     pub answers: bool,
-    /// For a peer that does not answer: how many of its pins have no copy at a peer that does.
+    /// For a peer that does not answer: how many of its pins have no copy at a peer that does. At the end of a drain: how
+    /// many pins its IPFS daemon has that the pinset lacks, and that were therefore not copied.
     pub only_copies: u64,
     /// Whether the peer that was asked has no ping and no address of it, and has not removed it either.
     pub unknown: bool,

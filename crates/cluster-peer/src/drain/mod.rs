@@ -6,6 +6,7 @@
 //! `worker` waits for that, and lets the peer leave last.
 
 mod common;
+mod unlisted;
 mod uploads;
 mod worker;
 

@@ -23,6 +23,9 @@ const REST: u32 = 10;
 /// How long a measurement can go on after the time limit.
 const OVERTIME: Duration = Duration::from_secs(10);
 
+/// How long the daemon can take to list its pins.
+const LISTED_WITHIN: Duration = Duration::from_secs(60);
+
 impl Drainer<'_> {
     /// Waits for orders to drain, and carries them out.
     pub(crate) async fn run(self, record: WorkerRecord) {
@@ -56,6 +59,7 @@ impl Drainer<'_> {
         let clock = &*self.parts.clock;
         let mut machine = HandOver::new(drain, clock.now().mono, limit);
         let mut common = CommonPins::new(self, self.parts.rpc.me());
+        let mut unlisted = None;
         loop {
             let now = clock.now().mono;
             let time_left = machine.time_left(now).map(|time| time + OVERTIME);
@@ -63,7 +67,14 @@ impl Drainer<'_> {
             match measured.unwrap_or(Err(ClusterError::NotReady("the peers have not answered in time"))) {
                 Ok(measured) => {
                     record.inspect(|record| record.succeeded());
-                    let (next, progress) = machine.measured(now, measured);
+                    let (next, mut progress) = machine.measured(now, measured);
+                    // Pins that are just being unpinned count too, so a count above 0 is repeated. A daemon that is down must not
+                    // hold up the drain.
+                    if limit.is_none() && progress.pins_left == 0 && unlisted != Some(0) {
+                        let counted = in_time(clock, LISTED_WITHIN, self.count_unlisted()).await;
+                        unlisted = counted.and_then(Result::ok).or(unlisted);
+                    }
+                    progress.only_copies = unlisted.unwrap_or(0);
                     if next == Next::Drained {
                         let (pins, bytes) = (progress.pins_done, progress.bytes_done);
                         tracing::info!(pins, bytes, "drained: other peers hold all content of this peer");

@@ -140,8 +140,9 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
         return Ok(());
     }
-    wait_until_removed(client, peer).await?;
+    let unlisted = wait_until_removed(client, peer).await?;
     match before {
+        _ if unlisted > 0 => eprintln!("warning: {name} has left the cluster, but {}", human::unlisted(unlisted)),
         Ok(DrainProgress { answers: true, .. }) => {
             eprintln!("{name} has left the cluster: its machine can be switched off")
         }
@@ -239,8 +240,9 @@ async fn wait_until_drained(
     Ok(progress)
 }
 
-/// Waits until a peer that is being removed has left.
-async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<(), Failure> {
+/// Waits until a peer that is being removed has left. Returns how many pins its daemon has that the pinset lacks.
+async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<u64, Failure> {
+    let mut unlisted = 0;
     let (mut printer, mut silent_since, mut nothing_left) = (Printer::new(), None::<Instant>, 0);
     loop {
         let progress = client.peer_drain_progress(peer).await;
@@ -256,6 +258,7 @@ async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<(), Failur
         match progress {
             Ok(progress) if progress.answers => {
                 silent_since = None;
+                unlisted = progress.only_copies;
                 let is_drained = progress.state == DrainState::Drained || progress.removes && progress.pins_left == 0;
                 nothing_left = if is_drained { nothing_left + 1 } else { 0 };
                 if progress.state == DrainState::None {
@@ -276,7 +279,7 @@ async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<(), Failur
         tokio::time::sleep(POLL).await;
     }
     printer.bar.done();
-    Ok(())
+    Ok(unlisted)
 }
 
 #[cfg(test)]

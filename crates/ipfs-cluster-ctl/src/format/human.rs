@@ -101,6 +101,15 @@ pub(crate) fn waiting(waiting: &cluster_types::Waiting) -> String {
     }
 }
 
+/// What a drain has left at the daemon of its peer.
+pub(crate) fn unlisted(pins: u64) -> String {
+    format!(
+        "its IPFS daemon has {} that the pinset lacks, and that no other peer has copied: see `ipfs pin ls` there before you \
+         delete its data",
+        count(pins, "pin")
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -310,6 +310,9 @@ impl Text for DrainProgress {
             _ if !self.answers => line!(out, "{id} | {} | Does not answer", self.peername),
             DrainState::None => line!(out, "{id} | {} | Not draining", self.peername),
             DrainState::Draining => line!(out, "{id} | {} | Draining since {since}{then}", self.peername),
+            DrainState::Drained if self.only_copies > 0 => {
+                line!(out, "{id} | {} | Drained, but {}", self.peername, human::unlisted(self.only_copies));
+            }
             DrainState::Drained => line!(out, "{id} | {} | Drained: it can be switched off or removed", self.peername),
         }
         if self.state == DrainState::Draining {

@@ -74,6 +74,7 @@ function transfers({ copying, drains }) {
 
 /** @param {Drain} drain */
 export function drainProgress(drain) {
+  if (drain.state === "drained" && drain.only_copies > 0) return h("p", `${peerName(drain)} is drained, but its IPFS daemon has ${count(drain.only_copies, "pin")} that the pinset lacks. No other peer has copied that content.`);
   if (drain.state === "drained") return h("p", `${peerName(drain)} is drained. It can be switched off or removed.`);
   const text = `Draining ${peerName(drain)}: ${count(drain.pins_left, "pin")} to move, ${bytes(drain.bytes_per_second)}/s, ${timeLeft(drain.seconds_left)}.`;
   const bar = h("progress", { "aria-label": "Pins moved", value: drain.pins_done, max: drain.pins_done + drain.pins_left });

@@ -98,6 +98,21 @@ fn sim_a_pin_that_was_renewed_behind_a_partition_has_its_content_after_a_collect
 }
 
 #[test]
+fn a_drain_reports_the_pins_of_the_daemon_that_the_pinset_lacks() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    let listed = cluster.pin(0, 1).cid;
+    cluster.run(30);
+    let pinned = cluster.peers[0].daemon.world().pins[&listed];
+    cluster.peers[0].daemon.world().pins.insert(root(0), pinned);
+
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(60);
+
+    let progress = cluster.ask(0, |c| async move { c.drain(None).await }).expect("asked");
+    assert_eq!((progress.state, progress.only_copies), (DrainState::Drained, 1));
+}
+
+#[test]
 fn a_lost_pinset_is_not_back_while_a_member_is_down() {
     let mut cluster = Cluster::of(3, &setup(-1, -1));
     let lost_at = cluster.pin(0, 1).timestamp.saturating_add(Duration::from_secs(10));
