@@ -2,7 +2,7 @@
 //! statuses at the other peers show the rest.
 
 use super::Health;
-use crate::census::Tally;
+use crate::census::{Asked, Question, Tally};
 use crate::usage::known;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
@@ -121,12 +121,13 @@ impl Health {
             (self.rpc.stream::<Cluster::StatusAll>(Target::Local, statuses), facts.up().copied().collect());
         loop {
             let Some(page) = in_time(&*self.clock, pause_max, pages.next()).await else { return Ok(false) };
-            let Some(page) = page.transpose()? else { return Ok(true) };
+            let Some(mut page) = page.transpose()? else { return Ok(true) };
             if examined >= PINS_MAX {
                 copies.is_partial = true;
                 return Ok(true);
             }
             examined += page.len();
+            self.remove_held_direct_pins(&mut page).await;
             page.iter()
                 .filter_map(|item| Some((item.cid?, item)))
                 .for_each(|(cid, item)| copies.count_statuses(cid, item));
@@ -135,6 +136,26 @@ impl Health {
             let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
             let survey = self.census.quick_survey(&mut answering, &cids).await;
             blocking(|| incomplete.into_iter().try_for_each(|it| self.count_incomplete(copies, it, &survey)))?;
+        }
+    }
+
+    /// The reference lists all its direct pins as unexpectedly unpinned, such as the list of shards of each sharded root. Its
+    /// status of a single pin is right.
+    async fn remove_held_direct_pins(&self, page: &mut [GlobalPinInfo]) {
+        let is_direct = |cid| self.state.get(&cid).is_ok_and(|pin| pin.is_some_and(|pin| pin.max_depth == 0));
+        let mut asked = Asked::new();
+        for item in &*page {
+            for (peer, _) in item.peer_map.iter().filter(|(_, at)| at.status == TrackerStatus::UNEXPECTEDLY_UNPINNED) {
+                asked.entry(*peer).or_default().extend(item.cid);
+            }
+        }
+        blocking(|| asked.values_mut().for_each(|cids| cids.retain(|cid| is_direct(*cid))));
+        asked.retain(|_, cids| !cids.is_empty());
+        let tally = self.census.take(Question::Status, asked).await;
+        for item in page {
+            for copy in item.cid.iter().flat_map(|cid| tally.of(cid)).filter(|it| it.state.counts(Counting::Readable)) {
+                item.peer_map.remove(&copy.peer);
+            }
         }
     }
 

@@ -140,3 +140,22 @@ fn proc_a_peer_of_the_reference_collects_nothing_while_a_replacement_has_no_copy
     assert_eq!(peer.ctl(&["pin", "rm", "--no-status", &new]).code, 0);
     assert!(is_refused());
 }
+
+#[test]
+fn proc_a_direct_pin_at_a_peer_of_the_reference_is_an_error_only_if_its_daemon_lacks_it() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [place, _]) = mixed_places(theirs());
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peer = Peer::start(place.path());
+    can_choose(&peer, 2);
+    let pinned = cid(1).to_string();
+    assert_eq!(peer.ctl(&["pin", "add", "--mode", "direct", "-r", "2", "--wait", &pinned]).code, 0);
+    let has_error = || peer.ctl(&["health"]).stdout.contains("1 pin has an error");
+    assert!(!has_error());
+
+    first.kubo.world().direct.remove(&pinned);
+
+    assert!(has_error());
+}
