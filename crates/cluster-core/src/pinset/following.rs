@@ -189,6 +189,14 @@ impl Following {
         [written, removed].concat()
     }
 
+    /// Those edits of a [start](Self::start) that are written again after its version. A stop in between has removed them,
+    /// but not the version. One that has seen the version still ends them.
+    #[must_use]
+    pub fn repeated(&self, start: &[Edit]) -> Vec<Edit> {
+        let is_stopped = |key: &str| ["on/", CAUSE].iter().any(|name| key.starts_with(&self.key(name)));
+        start.iter().filter(|edit| matches!(edit, Edit::Record(key, Some(_)) if is_stopped(key))).cloned().collect()
+    }
+
     /// The edits by which a client stops it, at a peer that has these versions. The terms stay, for a restore.
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {

@@ -59,10 +59,10 @@ impl MainCluster {
             let logged = Box::pin(self.log_restoring(restoring)).await?;
             return self.as_logged(&owner, logged).await;
         }
-        if owner.is_followed() {
-            Box::pin(self.resume_following(&pin)).await?;
-        }
-        let logged = self.set_request(owner, pin, purpose).await?;
+        let logged = match owner.is_followed() {
+            true => Box::pin(self.log_start(owner, pin, purpose)).await?,
+            false => self.set_request(owner, pin, purpose).await?,
+        };
         self.as_logged(owner, logged).await
     }
 

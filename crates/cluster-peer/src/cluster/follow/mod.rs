@@ -89,13 +89,22 @@ impl MainCluster {
         self.log_records(self.following(path)?.raised(versions, terms)).await
     }
 
-    /// Call this before a client sets the request of a followed name.
-    pub(super) async fn resume_following(&self, request: &Pin) -> Result<(), ClusterError> {
+    /// Sets the request of a name for a client, and follows the name. Returns all requests for the CID.
+    pub(super) async fn log_start(
+        &self,
+        owner: &Owner,
+        request: Pin,
+        purpose: Purpose,
+    ) -> Result<Requests, ClusterError> {
+        let mut repeated = Vec::new();
         for (path, followed) in Followed::all(&request.options) {
-            let version = Version::of(request, &followed);
-            self.log_records(self.following(path)?.start(version)).await?;
+            let following = self.following(path)?;
+            let start = following.start(Version::of(&request, &followed));
+            repeated.extend(following.repeated(&start));
+            self.log_records(start).await?;
         }
-        Ok(())
+        let logged = self.set_request(owner, request, purpose).await?;
+        self.log_records(repeated).await.map(|()| logged)
     }
 
     /// Call this after a request was removed. If it was a version, one that an import brings back must not count as late.
@@ -113,9 +122,20 @@ impl MainCluster {
             self.parts.consensus.wait_for_sync().await?;
             if self.followed.versions(path)?.is_empty() && self.find_versions(path).await?.is_none() {
                 self.log_records(self.following(path)?.stop(&[Version::of(removed, &followed)])).await?;
+                self.restart_if_asked(path).await?;
             }
         }
         Ok(())
+    }
+
+    /// Undoes a stop for lack of versions, if a client has followed the name before that stop was written.
+    async fn restart_if_asked(&self, path: &str) -> Result<(), ClusterError> {
+        self.find_versions(path).await?;
+        let following = self.following(path)?;
+        let is_asked = |version: &Version| following.is_own(*version) && !following.was_made(*version);
+        let asked = identities(&self.followed.versions(path)?).into_iter().find(is_asked);
+        let edits = asked.filter(|_| following.is_stopped()).map(|version| following.start(version));
+        self.log_records(edits.unwrap_or_default()).await
     }
 
     /// Unpins the content of a path. A followed name is not followed any more, and all its versions are unpinned.
@@ -135,6 +155,7 @@ impl MainCluster {
             // So one of the two removes a version that this peer makes meanwhile.
             let seen = identities(&self.followed.versions(&name)?);
             self.log_records(self.following(&name)?.stop(&seen)).await?;
+            self.find_versions(&name).await?;
             self.remove_versions(&name, &identities(&self.followed.versions(&name)?)).await?;
             return Ok(latest);
         }

@@ -26,6 +26,8 @@ pub(in crate::cluster) struct Restoring {
     purpose: Purpose,
     /// These follow its names again.
     records: Vec<Edit>,
+    /// Those of them that are [written again](Following::repeated).
+    repeated: Vec<Edit>,
 }
 
 impl MainCluster {
@@ -40,6 +42,7 @@ impl MainCluster {
         let names = Followed::all(&pin.options).filter(|_| owner.is_followed() || *owner == Owner::SHARED);
         let names = Vec::from_iter(names.map(|(path, followed)| (path.to_owned(), followed)));
         let mut records = Vec::new();
+        let mut repeated = Vec::new();
         for (path, followed) in &names {
             self.parts.consensus.wait_for_sync().await?;
             let versions = self.followed.versions(path)?;
@@ -54,14 +57,16 @@ impl MainCluster {
                 return Ok(self.as_ordinary(pin, path));
             }
             records.extend(self.follow_again(&mut pin, path, *followed, &following)?);
+            repeated.extend(following.repeated(&records));
         }
-        Ok(Restoring { owner: owner.clone(), pin, purpose, records })
+        Ok(Restoring { owner: owner.clone(), pin, purpose, records, repeated })
     }
 
     /// Returns all requests for the CID.
     pub(in crate::cluster) async fn log_restoring(&self, restoring: Restoring) -> Result<Requests, ClusterError> {
         self.log_records(restoring.records).await?;
-        self.set_request(&restoring.owner, restoring.pin, restoring.purpose).await
+        let logged = self.set_request(&restoring.owner, restoring.pin, restoring.purpose).await?;
+        self.log_records(restoring.repeated).await.map(|()| logged)
     }
 
     /// Makes a request a new version of this peer, with the terms that its name had last. Returns the records for that.
@@ -86,6 +91,6 @@ impl MainCluster {
         let owner = follow::ordinary_owner(&version, path);
         let mut pin = Pin { timestamp: self.parts.clock.now().wall, ..follow::unfollowed(version) };
         pin.options.pin_update = None;
-        Restoring { owner, pin, purpose: Purpose::Extend, records: Vec::new() }
+        Restoring { owner, pin, purpose: Purpose::Extend, records: Vec::new(), repeated: Vec::new() }
     }
 }

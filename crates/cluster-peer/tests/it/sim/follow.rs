@@ -1,5 +1,6 @@
 //! A followed name in a cluster whose peers fail, or disagree about where it leads.
 
+mod overlaps;
 mod restores;
 
 use super::cluster::{Cluster, cid};

@@ -1,0 +1,56 @@
+//! One client follows a name again while another removes it, or its only version.
+
+use super::*;
+use cluster_component::ports::sleep;
+use std::sync::Arc;
+
+fn options() -> PinOptions {
+    let mut options = PinOptions::default();
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    options
+}
+
+/// The CIDs that are pinned after the name has changed once more. The start is `lead` ahead of the removal, in steps of
+/// the scheduler, or with raft of 4 ms.
+fn after_overlap(is_raft: bool, is_by_name: bool, lead: i64) -> Vec<u8> {
+    let cluster = Cluster::of(2, &Setup { raft: is_raft.then(|| founded_by(2)), ..setup(-1, -1) });
+    point(&cluster, &[0, 1], 1);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options()).await }).expect("pinned");
+    cluster.run(2);
+    point(&cluster, &[0, 1], 2);
+    let clock = Arc::clone(&cluster.peers[0].clock);
+    let overlap = cluster.ask(0, move |c| async move {
+        let wait = async |steps: i64| {
+            for _ in 0..steps {
+                if is_raft {
+                    sleep(&*clock, Duration::from_millis(4)).await;
+                } else {
+                    tokio::task::yield_now().await;
+                }
+            }
+        };
+        let start = async {
+            wait(-lead).await;
+            c.pin_path(PATH, options()).await
+        };
+        let removal = async {
+            wait(lead).await;
+            if is_by_name { c.unpin_path(PATH).await } else { c.unpin(&cid(1)).await }
+        };
+        futures::try_join!(start, removal)
+    });
+    overlap.expect("both succeed");
+    point(&cluster, &[0, 1], 3);
+    pinned(&cluster)
+}
+
+#[test]
+fn sim_a_start_and_a_removal_at_once_have_the_result_of_one_order() {
+    for is_raft in [false, true] {
+        for lead in -12..=6 {
+            assert_eq!(after_overlap(is_raft, false, lead), [2, 3], "raft: {is_raft}, lead: {lead}");
+            let by_name = after_overlap(is_raft, true, lead);
+            assert!(by_name.is_empty() || by_name == [2, 3], "{by_name:?}, raft: {is_raft}, lead: {lead}");
+        }
+    }
+}
