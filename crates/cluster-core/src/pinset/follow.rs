@@ -125,6 +125,16 @@ pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, no
     pin
 }
 
+/// The same for content that is an `earlier` version. That keeps its name, its metadata and its peers, and loses neither life
+/// nor copies.
+#[must_use]
+pub fn rolled_back(earlier: &Pin, next: &Pin, path: &str, followed: Followed) -> Pin {
+    let mut pin = next_version(earlier, earlier.cid, path, followed, next.timestamp);
+    pin.options.pin_update = next.options.pin_update;
+    super::requests::raise(&mut pin, next);
+    pin
+}
+
 /// The request that makes a CID a version of this name, with its allocations. Any owner can have it.
 #[must_use]
 pub fn version(requests: &Requests, path: &str) -> Option<(Pin, Followed)> {

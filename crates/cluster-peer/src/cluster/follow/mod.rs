@@ -35,7 +35,8 @@ impl MainCluster {
             return self.log_pin(pin).await.inspect(|pin| self.followed.note(pin));
         };
         if pin.options.name.is_empty() {
-            pin.options.name = self.state.get(&pin.cid)?.map_or_else(|| path.clone(), |existing| existing.options.name);
+            let own = follow::version(&self.stored_requests(pin.cid).await?, &path);
+            pin.options.name = own.map_or_else(|| path.clone(), |(own, _)| own.options.name);
         }
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;

@@ -53,6 +53,29 @@ fn the_old_version_stays_until_the_new_one_has_all_its_copies() {
     assert_eq!(pinned(&cluster), [2], "the other peers still get the old answer, and do not act on it");
 }
 
+#[test]
+fn a_version_to_which_the_name_returns_keeps_its_copies_and_its_name() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    let mut options = PinOptions::default();
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    point(&cluster, &[0], 1);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    point(&cluster, &[0], 2);
+    assert_eq!(pinned(&cluster), [1, 2]);
+    let mut change = PinChange::default();
+    change.name = Some("release".into());
+    change.replication_min = Some(3);
+    change.replication_max = Some(3);
+    cluster.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+
+    point(&cluster, &[0], 1);
+    cluster.run(180);
+
+    let pin = cluster.stored(0, 1).expect("pinned");
+    let number = Followed::of(&pin.options, PATH).expect("a version").version;
+    assert_eq!((number, pin.options.name.as_str(), pin.allocations.len()), (3, "release", 3));
+}
+
 fn move_version(cluster: &Cluster, item: u8, peers: &[usize]) {
     let edit = Edit::Place(cid(item), peers.iter().map(|number| cluster.id(*number)).collect());
     let consensus = cluster.peers[0].consensus();
