@@ -119,6 +119,31 @@ pub fn free_time(requests: &Requests, owner: &Owner, now: Timestamp) -> Timestam
         .map_or(now, |secs| Timestamp::from_unix(secs, now.subsec_nanos()))
 }
 
+/// The time of an owner's request, if another one would name the pin as soon as that time moves. An extension keeps it.
+#[must_use]
+pub fn time_of_rank(requests: &Requests, owner: &Owner) -> Option<Timestamp> {
+    let is_ranked = |owner: &Owner| *owner != Owner::SHARED && !owner.is_followed();
+    let has_rival = requests.by_owner.keys().any(|other| other != owner && is_ranked(other));
+    let is_oldest = is_ranked(owner) && requests.first_owner() == Some(owner);
+    requests.by_owner.get(owner).filter(|_| is_oldest && has_rival).map(|request| request.timestamp)
+}
+
+/// What an update by this owner copies: its own request, or those that it replaces. `None` if there are none.
+#[must_use]
+pub fn to_update(mut requests: Requests, owner: &Owner) -> Option<Pin> {
+    if !owner.is_replaceable() {
+        return requests.of(owner);
+    }
+    if requests.by_owner.keys().all(Owner::is_replaceable) {
+        return requests.pin();
+    }
+    requests.by_owner.retain(|other, _| other.is_replaceable());
+    let mut pin = requests.pin()?;
+    // Further holders are there for other owners.
+    pin.allocations.truncate(usize::try_from(pin.options.replication_factor_max).unwrap_or(0));
+    Some(pin)
+}
+
 /// Checks the size of all requests for a CID, and of the pin that they combine to.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ use super::MainCluster;
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
-use cluster_core::pinset::requests::repinned_root;
+use cluster_core::pinset::requests::{repinned_root, to_update};
 use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
@@ -154,7 +154,7 @@ impl MainCluster {
         if let Some(from) = pin.options.pin_update.filter(|_| !is_sharded) {
             match self.pinned(&from).await {
                 Ok(combined) => {
-                    let own = self.state.requests(&from)?.of(owner).filter(|_| !owner.is_replaceable());
+                    let own = to_update(self.state.requests(&from)?, owner);
                     let source = follow::unfollowed(own.unwrap_or(combined));
                     return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid);
                 }

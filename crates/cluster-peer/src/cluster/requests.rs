@@ -141,7 +141,8 @@ impl MainCluster {
             requests::replace(&mut after, &pin, &following);
         }
         if !purpose.is_verbatim() {
-            pin.timestamp = requests::free_time(&after, owner, earliest);
+            let kept = requests::time_of_rank(&after, owner).filter(|_| purpose == Purpose::Upload);
+            pin.timestamp = kept.unwrap_or_else(|| requests::free_time(&after, owner, earliest));
         }
         after.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), ..pin.clone() });
         requests::check_size(&after).map_err(invalid)?;

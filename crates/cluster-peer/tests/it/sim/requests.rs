@@ -132,6 +132,24 @@ fn pinning_again_leaves_the_copies_of_a_user_whose_record_has_not_arrived() {
 }
 
 #[test]
+fn neither_a_repeated_upload_nor_an_update_takes_the_options_of_another_owner() {
+    for cluster in clusters() {
+        let site = (Owner::uploader("ci"), PinOptions { name: "site".into(), ..copies(1) });
+        let hers = (Owner::user("ann"), PinOptions { name: "hers".into(), ..copies(3) });
+        for (item, (owner, options)) in [(1, &site), (1, &hers), (1, &site), (2, &hers), (2, &site)] {
+            cluster.request(owner.clone(), item, options.clone()).expect("pinned");
+            cluster.run(2);
+        }
+
+        let update = Pin::new(cid(3), PinOptions { pin_update: Some(cid(2)), ..PinOptions::default() });
+        cluster.ask(0, |c| async move { c.pin(update).await }).expect("pinned");
+
+        assert_eq!(cluster.copies_after(10, 3), 1);
+        assert_eq!([1, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name), ["site"; 2]);
+    }
+}
+
+#[test]
 fn a_request_needs_only_the_peers_for_its_own_copies() {
     for mut cluster in clusters() {
         let before = cluster.request(Owner::user("ann"), 1, copies(3)).expect("pinned");
