@@ -19,7 +19,7 @@ type PeerInfo = { id: string; ipfs?: { error: string } };
 type Space = { used_bytes?: number; total_bytes?: number; release?: string } | null;
 type Links = Record<string, string[] | null> | null;
 type Graph = { cluster_links: Links; ipfs_links: Links; cluster_to_ipfs: Record<string, string> | null };
-type Drain = Peer & { state: string; pins_left: number; pins_done: number; bytes_per_second: number; seconds_left?: number; waiting: { pins: number; reason: string }[] };
+type Drain = Peer & { state: string; only_copies: number; pins_left: number; pins_done: number; bytes_per_second: number; seconds_left?: number; waiting: { pins: number; reason: string }[] };
 type Health = {
   status: "ok" | "degraded" | "critical";
   problems: string[];
