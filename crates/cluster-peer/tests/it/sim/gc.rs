@@ -455,7 +455,11 @@ fn sim_an_upload_for_the_pin_of_other_peers_is_protected_or_fails() {
         let ingest = cluster.ask(2, |_| send).expect("stored");
         if is_collected {
             let removed = cluster.ask(0, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
+            cluster.run(1);
             cluster.crash(0);
+            // All members must answer, or the collection keeps the trash.
+            cluster.net.heal();
+            cluster.run(120);
             cluster.change(0, |peer, ground| peer.start(ground));
             cluster.run(15);
             collect(&cluster);
