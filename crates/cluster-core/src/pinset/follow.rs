@@ -125,14 +125,17 @@ pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, no
     pin
 }
 
-/// The same for content that is an `earlier` version. That keeps its name, its metadata and its peers, and loses neither life
-/// nor copies.
+/// What the `next` version becomes if its content is an `earlier` one. That keeps its peers, and loses neither life nor copies.
+/// It also keeps its labels, except for those that a client has set by following the name `again` since.
 #[must_use]
-pub fn rolled_back(earlier: &Pin, next: &Pin, path: &str, followed: Followed) -> Pin {
-    let mut pin = next_version(earlier, earlier.cid, path, followed, next.timestamp);
-    pin.options.pin_update = next.options.pin_update;
-    super::requests::raise(&mut pin, next);
-    pin
+pub fn rolled_back(earlier: &Pin, mut next: Pin, again: bool) -> Pin {
+    if !again {
+        next.options.name.clear();
+        next.options.metadata.iter_mut().for_each(|metadata| metadata.retain(|key, _| is_about_following(key)));
+    }
+    super::requests::extend(&mut next, earlier, true);
+    super::requests::raise(&mut next, earlier);
+    Pin { allocations: earlier.allocations.clone(), ..next }
 }
 
 /// The request that makes a CID a version of this name, with its allocations. Any owner can have it.

@@ -92,6 +92,14 @@ impl Following {
         self.starts().flat_map(|(_, on)| origins(on)).all(has_ended) && !self.lacks_start()
     }
 
+    /// Whether a client has followed the name again since this version was made, or at the same time.
+    #[must_use]
+    pub fn has_start_after(&self, version: Version) -> bool {
+        let made = Origin::of(version);
+        let is_later = |on: Origin| on.number > made.number || on.number == made.number && on.peer != made.peer;
+        self.starts().flat_map(|(_, on)| origins(on)).any(is_later)
+    }
+
     /// The number of the version after these. None is used twice, because an old export can bring a version back.
     #[must_use]
     pub fn next_number(&self, versions: &[Version]) -> u64 {
