@@ -128,19 +128,20 @@ pub fn time_of_rank(requests: &Requests, owner: &Owner) -> Option<Timestamp> {
     requests.by_owner.get(owner).filter(|_| is_oldest && has_rival).map(|request| request.timestamp)
 }
 
-/// What an update by this owner copies: its own request, or those that it replaces. `None` if there are none.
+/// What an update by this owner copies: its own request, or else the combined pin. Unless there is a shared request, that
+/// has the name and the metadata which the calling `user` has given it.
 #[must_use]
-pub fn to_update(mut requests: Requests, owner: &Owner) -> Option<Pin> {
-    if !owner.is_replaceable() {
-        return requests.of(owner);
+pub fn to_update(requests: &Requests, owner: &Owner, user: &str) -> Option<Pin> {
+    if let Some(own) = requests.of(owner).filter(|_| !owner.is_replaceable()) {
+        return Some(own);
     }
-    if requests.by_owner.keys().all(Owner::is_replaceable) {
-        return requests.pin();
-    }
-    requests.by_owner.retain(|other, _| other.is_replaceable());
     let mut pin = requests.pin()?;
-    // Further holders are there for other owners.
-    pin.allocations.truncate(usize::try_from(pin.options.replication_factor_max).unwrap_or(0));
+    let mut named = requests.clone();
+    named.by_owner.retain(|other, _| *other == Owner::SHARED || other.user_name() == Some(user));
+    if let Some(named) = named.pin() {
+        pin.options.name = named.options.name;
+        pin.options.metadata = named.options.metadata;
+    }
     Some(pin)
 }
 

@@ -5,6 +5,7 @@ use super::MainCluster;
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
+use cluster_component::rpc::Caller;
 use cluster_core::pinset::requests::{repinned_root, to_update};
 use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::{self, Refusal, follow};
@@ -154,7 +155,8 @@ impl MainCluster {
         if let Some(from) = pin.options.pin_update.filter(|_| !is_sharded) {
             match self.pinned(&from).await {
                 Ok(combined) => {
-                    let own = to_update(self.state.requests(&from)?, owner);
+                    let caller = Caller::current().unwrap_or_default();
+                    let own = to_update(&self.state.requests(&from)?, owner, &caller.actor.user);
                     let source = follow::unfollowed(own.unwrap_or(combined));
                     return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid);
                 }

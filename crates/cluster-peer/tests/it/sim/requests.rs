@@ -5,6 +5,8 @@ use super::peer::{CONFIGURED_USER, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::Pins as _;
 use cluster_component::errors::ClusterError;
+use cluster_component::rpc::Caller;
+use cluster_types::access::Actor;
 use cluster_types::follow::Followed;
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose};
@@ -132,7 +134,7 @@ fn pinning_again_leaves_the_copies_of_a_user_whose_record_has_not_arrived() {
 }
 
 #[test]
-fn neither_a_repeated_upload_nor_an_update_takes_the_options_of_another_owner() {
+fn neither_a_repeated_upload_nor_an_update_takes_the_name_of_another_owner() {
     for cluster in clusters() {
         let site = (Owner::uploader("ci"), PinOptions { name: "site".into(), ..copies(1) });
         let hers = (Owner::user("ann"), PinOptions { name: "hers".into(), ..copies(3) });
@@ -142,9 +144,10 @@ fn neither_a_repeated_upload_nor_an_update_takes_the_options_of_another_owner() 
         }
 
         let update = Pin::new(cid(3), PinOptions { pin_update: Some(cid(2)), ..PinOptions::default() });
-        cluster.ask(0, |c| async move { c.pin(update).await }).expect("pinned");
+        let caller = Arc::new(Caller { actor: Actor::from_text("ci:"), ..Caller::default() });
+        cluster.ask(0, |c| caller.scope(async move { c.pin(update).await })).expect("pinned");
 
-        assert_eq!(cluster.copies_after(10, 3), 1);
+        assert_eq!(cluster.copies_after(10, 3), 3);
         assert_eq!([1, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name), ["site"; 2]);
     }
 }
