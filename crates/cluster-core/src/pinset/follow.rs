@@ -1,6 +1,6 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
-use super::following::Version;
+use super::following::{Following, Version};
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
@@ -126,10 +126,10 @@ pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, no
 }
 
 /// What the `next` version becomes if its content is an `earlier` one. That keeps its peers, and loses neither life nor copies.
-/// It also keeps its labels, except for those that a client has set by following the name `again` since.
+/// It also keeps its labels, unless both they and the next ones are those of the name, which a client has then changed.
 #[must_use]
-pub fn rolled_back(earlier: &Pin, mut next: Pin, again: bool) -> Pin {
-    if !again {
+pub fn rolled_back(earlier: &Pin, mut next: Pin, following: &Following) -> Pin {
+    if !following.has_given_labels(earlier) || !following.has_given_labels(&next) {
         next.options.name.clear();
         next.options.metadata.iter_mut().for_each(|metadata| metadata.retain(|key, _| is_about_following(key)));
     }

@@ -7,6 +7,7 @@
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/started/PEER       how often clients of this peer have asked to follow it. It is written with `on`, and stays
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
+//! follow/HASH/labels/HASH        a client has followed it with this pin name and metadata
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
@@ -28,7 +29,7 @@
 //! No version is removed for the lack of a record.
 
 use super::digest::short_hash;
-use super::follow::time_after;
+use super::follow::{time_after, unfollowed};
 use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
@@ -38,6 +39,7 @@ use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 const ORIGINS_MAX: usize = 16;
 
 const CAUSE: &str = "cause/";
+const LABELS: &str = "labels/";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
 
@@ -92,12 +94,19 @@ impl Following {
         self.starts().flat_map(|(_, on)| origins(on)).all(has_ended) && !self.lacks_start()
     }
 
-    /// Whether a client has followed the name again since this version was made, or at the same time.
+    /// Whether a client has followed the name with just the labels of this version. Otherwise they are the version's own.
     #[must_use]
-    pub fn has_start_after(&self, version: Version) -> bool {
-        let made = Origin::of(version);
-        let is_later = |on: Origin| on.number > made.number || on.number == made.number && on.peer != made.peer;
-        self.starts().flat_map(|(_, on)| origins(on)).any(is_later)
+    pub fn has_given_labels(&self, version: &Pin) -> bool {
+        self.records.contains_key(&self.labels_of(version))
+    }
+
+    /// The edits by which a client follows the name with these labels. They also forget those that no `current` version has.
+    #[must_use]
+    pub fn give_labels(&self, new: &Pin, current: &[(Pin, Followed)]) -> Vec<Edit> {
+        let used = Vec::from_iter(current.iter().map(|(pin, _)| pin).chain([new]).map(|pin| self.labels_of(pin)));
+        let unused = self.below(LABELS).filter(|(key, _)| !used.contains(key));
+        let removed = unused.map(|(key, _)| Edit::Record(key.clone(), None));
+        removed.chain([Edit::Record(self.labels_of(new), Some(vec![1]))]).collect()
     }
 
     /// The number of the version after these. None is used twice, because an old export can bring a version back.
@@ -294,6 +303,13 @@ impl Following {
             let given = self.records.get(key).and_then(|record| record.strip_prefix(&maker[..]));
             given.and_then(Terms::parse).is_some_and(|given| given != terms)
         })
+    }
+
+    fn labels_of(&self, version: &Pin) -> String {
+        let options = unfollowed(version.clone()).options;
+        let texts = options.metadata.iter().flatten().flat_map(|(key, value)| [key, value]).chain([&options.name]);
+        let hashes = Vec::from_iter(texts.flat_map(|text| short_hash(&[text.as_bytes()])));
+        self.key(&format!("{LABELS}{}", data_encoding::HEXLOWER.encode(&short_hash(&[&hashes]))))
     }
 
     fn start_of(&self, Version { cid, number, by, .. }: Version) -> String {

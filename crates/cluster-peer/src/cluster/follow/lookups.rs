@@ -113,8 +113,8 @@ impl MainCluster {
         }
         let (next, made) = self.version_after(path, &versions, followed.keep)?;
         let mut pin = follow::next_version(template, cid, path, next, made);
-        if let Some((earlier, entry)) = versions.iter().find(|(it, _)| it.cid == cid && follow::is_exclusive(it)) {
-            pin = follow::rolled_back(earlier, pin, self.following(path)?.has_start_after(Version::of(earlier, entry)));
+        if let Some((earlier, _)) = versions.iter().find(|(it, _)| it.cid == cid && follow::is_exclusive(it)) {
+            pin = follow::rolled_back(earlier, pin, &self.following(path)?);
         }
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);

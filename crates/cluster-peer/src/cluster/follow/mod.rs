@@ -102,7 +102,7 @@ impl MainCluster {
             let following = self.following(path)?;
             let start = following.start(Version::of(&request, &followed));
             repeated.extend(following.repeated(&start));
-            self.log_records(start).await?;
+            self.log_records([start, following.give_labels(&request, &self.followed.versions(path)?)].concat()).await?;
         }
         let logged = self.set_request(owner, request, purpose).await?;
         self.log_records(repeated).await.map(|()| logged)

@@ -58,9 +58,11 @@ fn a_version_to_which_the_name_returns_keeps_its_copies_and_its_name() {
     let cluster = Cluster::of(3, &setup(1, 1));
     let mut options = PinOptions::default();
     Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
-    point(&cluster, &[0], 1);
-    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
-    point(&cluster, &[0], 2);
+    for item in [1, 2] {
+        let options = options.clone();
+        point(&cluster, &[0], item);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    }
     assert_eq!(pinned(&cluster), [1, 2]);
     let mut change = PinChange::default();
     change.name = Some("release".into());
