@@ -174,6 +174,9 @@ impl Node {
 
     /// Looks for lost segments, and traces damage, for as long as it is polled.
     pub(crate) async fn watch_for_damage(self: Arc<Self>) {
+        if let Err(error) = self.blocking(|node| node.store.try_segments()).await {
+            tracing::warn!(%error, "cannot check that all segments of the embedded IPFS node can be opened");
+        }
         loop {
             let begun = self.clock.now().mono;
             let looked = self.blocking(|node| node.store.check_segments().and(node.store.retry_unindexed())).await;

@@ -174,6 +174,17 @@ impl Blockstore {
         if self.damages() == damages { Ok(self.index.set_untraced(false)?) } else { Ok(()) }
     }
 
+    /// Tries to open each segment, so that one with a wrong owner or mode is [reported](Self::unreadable_segment) before it
+    /// is needed.
+    pub(crate) fn try_segments(&self) -> Result<(), BlockError> {
+        for (number, _) in self.index.lengths()? {
+            if self.files.get(number).is_ok() {
+                self.files.close(number);
+            }
+        }
+        Ok(())
+    }
+
     /// A warning about a segment that exists, and that a read could not open.
     pub(crate) fn unreadable_segment(&self) -> Option<String> {
         self.files.refusal()
