@@ -4,6 +4,7 @@
 //! checked). The rows on disk are the
 //! queue. In memory, the machine has only the work in flight and a window of what comes next, never all pins.
 
+pub mod ended;
 pub mod machine;
 pub mod row;
 pub mod scrub;

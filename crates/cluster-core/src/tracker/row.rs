@@ -186,7 +186,7 @@ pub fn sort_key_of_attention(key: &[u8]) -> Option<&[u8]> {
     key.get(9..)
 }
 
-/// Replaces the row of a pin, and its entries in the other two tables.
+/// Replaces the row of a pin, and its entries in the other two tables. It [marks](super::ended) the end of a whole copy.
 pub fn replace(batch: &mut Batch, cid: &Cid, before: Option<&Row>, after: Option<&Row>) {
     let sort_key = cid.sort_key();
     let waiting = |row: Option<&Row>| row.and_then(|row| row.waiting);
@@ -202,6 +202,10 @@ pub fn replace(batch: &mut Batch, cid: &Cid, before: Option<&Row>, after: Option
         (false, true) => batch.put(Table::Failed, sort_key.clone(), Vec::new()),
         (true, false) => batch.delete(Table::Failed, sort_key.clone()),
         _ => {}
+    }
+    let is_pinned = |row: &Row| row.status == TrackerStatus::PINNED;
+    if let Some(after) = after.filter(|after| before.is_some_and(is_pinned) && !is_pinned(after)) {
+        super::ended::mark(batch, cid, after.since);
     }
     match after {
         Some(row) => batch.put(Table::Status, sort_key, row.encode()),

@@ -41,13 +41,15 @@ impl MainCluster {
             });
             let uploads = self.awaited_uploads();
             let replacements = Arc::new(self.replacements()?);
-            self.check_replaced_versions(&replacements).await?;
             let pins = Arc::clone(&self.state).list().err_into();
+            let this = Arc::clone(&self);
+            // Last, because the tracker must have noticed what the daemon has lost.
+            let end = async move { this.check_ended_copies().await.map(|()| unpinned) };
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
             // Uploads come first: by the time that one has lost its row, its pin is here.
             let lists = uploads.chain(lacking).chain(former).chain(unconfirmed).chain(restorable);
-            Ok::<_, ClusterError>(lists.chain(stream::once(ready(Ok(unpinned)))))
+            Ok::<_, ClusterError>(lists.chain(stream::once(end)))
         };
         stream::once(lists).try_flatten().boxed()
     }
@@ -63,14 +65,25 @@ impl MainCluster {
         Arc::clone(&self.feed).removed_cids()
     }
 
-    /// The pins of this peer that its daemon does not list now. The tracker notices only later that a daemon has lost one.
+    /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.
     async fn unheld(&self) -> PageStream<Pin, ClusterError> {
         let held = Held::of(Arc::clone(&self.parts.connector), self.parts.clock.now().wall).await;
+        let is_listed = held.is_ok();
         let without_held = move |mut pins: Vec<Pin>| {
             pins.retain(|pin| !held.as_ref().is_ok_and(|held| held.has(pin)));
             pins
         };
-        self.planner.wanted_at(self.parts.rpc.me()).map_ok(without_held).boxed()
+        let tracker = Arc::clone(&self.parts.tracker);
+        let noticed = move |pins: Vec<Pin>| {
+            let tracker = Arc::clone(&tracker);
+            async move {
+                for pin in pins.iter().filter(|_| is_listed) {
+                    tracker.status(&pin.cid).await;
+                }
+                Ok(pins)
+            }
+        };
+        self.planner.wanted_at(self.parts.rpc.me()).map_ok(without_held).and_then(noticed).boxed()
     }
 
     /// The roots of these pins, and of the versions that they replace, that can be the only copy.

@@ -134,6 +134,7 @@ impl Worker for Ending {
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let cluster = &*self.0;
         let replacements = cluster.replacements()?;
+        cluster.forget_ended_copies(&replacements).await?;
         if replacements.successors().next().is_none() {
             return Ok(Step::Done);
         }

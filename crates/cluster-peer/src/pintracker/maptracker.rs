@@ -12,11 +12,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Creates the tracker. It does nothing until it is started. Only the position of the scrub and the damaged
-/// copies are in `parts.store`.
+/// Creates the tracker. It does nothing until it is started. Only the position of the scrub, and the marks of damaged and
+/// of ended copies, are in `parts.store`.
 #[must_use]
 pub fn maptracker(config: &MapTrackerConfig, parts: Parts) -> TrackerComponent {
-    let store: Arc<dyn Datastore> = Arc::new(StatusMap::default());
+    let store: Arc<dyn Datastore> =
+        Arc::new(StatusMap { tables: RwLock::default(), durable: Arc::clone(&parts.store) });
     let durable = Arc::clone(&parts.store);
     TrackerComponent::new(config.0.rules(), Memory::Lost, Parts { store, ..parts }, durable)
 }
@@ -26,9 +27,10 @@ type Rows = BTreeMap<Bytes, Bytes>;
 /// The index in memory. It takes about 150 bytes for each pin of the pinset.
 ///
 /// A visitor of [`scan`](DatastoreRead::scan) must not write, because the index is locked during the scan.
-#[derive(Debug, Default)]
 struct StatusMap {
     tables: RwLock<BTreeMap<Table, Rows>>,
+    /// Gets the rows of the table `peer`, which are no part of the index.
+    durable: Arc<dyn Datastore>,
 }
 
 impl StatusMap {
@@ -60,7 +62,15 @@ impl DatastoreRead for StatusMap {
 }
 
 impl Datastore for StatusMap {
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+    fn write(&self, mut batch: Batch) -> Result<(), StoreError> {
+        let mut marks = Batch::new();
+        marks.changes.extend(batch.changes.extract_if(.., |change| change.table() == Table::Peer));
+        // This tracker also unpins while the disk is full.
+        if !marks.is_empty()
+            && let Err(error) = self.durable.write(marks)
+        {
+            tracing::warn!(%error, "cannot record which copies were whole");
+        }
         let mut tables = self.tables.write();
         for change in batch.changes {
             let rows = tables.entry(change.table()).or_default();

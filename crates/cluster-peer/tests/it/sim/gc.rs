@@ -182,8 +182,12 @@ fn sim_the_versions_that_several_owners_replace_by_one_pin_all_stay() {
 #[test]
 fn sim_nothing_is_collected_while_the_last_copy_of_a_replaced_version_lacks_its_root() {
     let world = Replacing::new();
-    world.replace("ann", 0, 2).expect("replaced");
+    // The new version was here before, and was collected.
+    world.cluster.ask(0, |c| async move { c.unpin(&root(1)).await }).expect("unpinned");
     world.cluster.run(5);
+    world.cluster.ask(0, |c| async move { c.repo_gc().await }).expect("collected");
+    world.replace("ann", 0, 1).expect("replaced");
+    world.cluster.run(2 * 3_600);
     let collects = |at| world.cluster.ask(at, |c| async move { c.repo_gc_local().await }).is_ok();
     let damage_root = |at: usize| {
         let root = file(0).pop().expect("a root").data;
@@ -202,7 +206,21 @@ fn sim_nothing_is_collected_while_the_last_copy_of_a_replaced_version_lacks_its_
     assert!(!collects(0));
 
     store(&world.cluster, 0, file(0).split_off(file(0).len() - 1));
-    assert_eq!(world.kept(), [true, true]);
+    assert_eq!(world.kept(), [true, false]);
+}
+
+#[test]
+fn sim_a_peer_forgets_an_unpinned_copy_also_without_a_collection() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    let removed = cluster.pin(0, 1).cid;
+    cluster.run(30);
+    cluster.ask(0, move |c| async move { c.unpin(&removed).await }).expect("unpinned");
+    let marks_after = |secs| {
+        cluster.run(secs);
+        cluster_core::tracker::ended::page(&*cluster.peers[0].store, None, 9).expect("read").len()
+    };
+
+    assert_eq!([3_000, 3_000].map(marks_after), [1, 0]);
 }
 
 #[test]

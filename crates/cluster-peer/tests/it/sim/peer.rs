@@ -126,7 +126,7 @@ pub(super) struct Peer {
     pub(super) node: Option<SimNode>,
     pub(super) clock: Arc<SimClock>,
     pub(super) setup: Setup,
-    store: Arc<MemoryStore>,
+    pub(super) store: Arc<MemoryStore>,
     disk_broken: bool,
     running: Option<Running>,
 }

@@ -56,6 +56,21 @@ fn proc_damage_that_aborts_the_collection_of_a_kubo_shows_in_the_status() {
 }
 
 #[test]
+fn proc_nothing_is_collected_while_a_pin_that_a_kubo_has_lost_lacks_its_root() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
+    let leaf = kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"));
+    assert!(kubo.ask(&["pin", "rm", &cid]).contains("unpinned"));
+    fs::remove_file(kubo.file_of(&cid)).expect("removed");
+
+    assert_eq!((peer.ctl(&["ipfs", "gc"]).code, leaf.exists()), (1, true));
+
+    assert_eq!(peer.ctl(&["pin", "rm", "--wait", &cid]).code, 0);
+    assert_eq!((peer.ctl(&["ipfs", "gc"]).code, leaf.exists()), (0, false));
+}
+
+#[test]
 fn proc_the_scrub_continues_after_a_copy_at_a_kubo_that_it_cannot_hash() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (_place, peer) = peer_of(&kubo, "1s");
