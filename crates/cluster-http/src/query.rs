@@ -22,6 +22,25 @@ pub fn first<'a>(pairs: &'a Pairs, name: &str) -> &'a str {
     pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
 }
 
+/// Whether a parameter limits a request to the pins of one tenant. If it were ignored, the request would act on those of all.
+#[must_use]
+pub fn is_owner(name: &str) -> bool {
+    name.trim_start_matches(['-', '?']).eq_ignore_ascii_case("owner")
+}
+
+/// Checks the query of an API that has no [owner](is_owner).
+///
+/// # Errors
+/// When it names one.
+pub fn refuse_owner(pairs: &Pairs) -> Result<(), &'static str> {
+    if pairs.iter().any(|(name, _)| is_owner(name)) {
+        return Err(
+            "only the REST API has the parameter owner, and nothing was changed: use that, or the tenant's login",
+        );
+    }
+    Ok(())
+}
+
 /// Whether a query asks for a dry run. A request that changes something is carried out only with [`Off`](Self::Off).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DryRun {

@@ -64,6 +64,7 @@ impl ProxyRequest {
             let text = format!("{command} has no dry run, and nothing was changed: remove the option dry-run");
             return Err(request.error(StatusCode::BAD_REQUEST, text).into());
         }
+        query::refuse_owner(pairs).map_err(|text| request.error(StatusCode::BAD_REQUEST, text))?;
         let read = options::normalized(command, pairs).map_err(|invalid| match command {
             // As in the reference.
             "add" => {

@@ -77,6 +77,9 @@ impl Routes for PinningService {
         if let Err(invalid) = request.check(route.parameters()) {
             return answer::error(StatusCode::BAD_REQUEST, invalid.0);
         }
+        if let Err(text) = cluster_http::query::refuse_owner(&request.query) {
+            return answer::error(StatusCode::BAD_REQUEST, text);
+        }
         match route {
             Route::ListPins => list::list(&rpc, &caller, &request.query).await,
             Route::AddPin => pins::add(&rpc, &caller, body).await,

@@ -1,12 +1,12 @@
 //! Routes about the users of the cluster, and the choice of whose pins a request is about.
 
 use super::answer::{self, Answer};
-use super::parameters::OWNER;
 use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use crate::common::http_api::Access;
 use cluster_component::rpc::{Accounts, Caller, Rpc, Target};
 use cluster_http::access::{Refused, User};
+use cluster_http::query::is_owner;
 use cluster_http::server::RequestBody;
 use cluster_types::Owner;
 use cluster_types::user::{UserChange, UserInfo, check_name};
@@ -20,7 +20,7 @@ const BODY_MAX: usize = 8 << 10;
 pub(super) fn rpc_for(access: &Access, route: Route, request: &mut ApiRequest) -> Result<Rpc, Refused> {
     let user = request.user.as_ref();
     let rpc = access.guard.rpc_for(request.user.as_ref());
-    let owners: Vec<_> = request.query.extract_if(.., |(key, _)| key == OWNER.name && route.takes_owner()).collect();
+    let owners: Vec<_> = request.query.extract_if(.., |(key, _)| is_owner(key) && route.takes_owner()).collect();
     let Some((_, name)) = owners.first() else { return Ok(rpc) };
     check_name(name).map_err(|text| invalid(format!("owner: {text}")))?;
     if user.is_some_and(|user| user.is_tenant && user.name != *name) {

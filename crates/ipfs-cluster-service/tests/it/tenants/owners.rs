@@ -36,3 +36,17 @@ fn proc_the_pin_of_another_user_leaves_the_copies_of_a_tenant() {
 
     assert_eq!(member.ask(&ann, &format!("GET /allocations/{cid}")).one()["replication_factor_max"], 3);
 }
+
+#[test]
+fn proc_no_api_ignores_the_owner_of_a_removal() {
+    let [member] = cluster("crdt");
+    let [ada, ann, bob] = member.add_team();
+    let cid = member.upload(&ann, "", b"common");
+    member.upload(&bob, "", b"common");
+
+    assert_eq!(call(member.proxy, &ada, &format!("POST /api/v0/pin/rm?arg={cid}&owner=ann"), "").status, 400);
+    assert_eq!(call(member.service, &ada, &format!("DELETE /pins/{cid}?owner=ann"), "").status, 400);
+    member.ask(&ada, &format!("DELETE /pins/{cid}?Owner=ann")).one();
+
+    assert_eq!([&ann, &bob].map(|login| member.cids(login).len()), [0, 1]);
+}
