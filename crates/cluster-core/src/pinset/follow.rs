@@ -1,6 +1,6 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
-use super::following::{Following, Version};
+use super::following::Version;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
@@ -125,17 +125,22 @@ pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, no
     pin
 }
 
-/// What the `next` version becomes if its content is an `earlier` one. That keeps its peers, and loses neither life nor copies.
-/// It also keeps its labels, unless both they and the next ones are those of the name, which a client has then changed.
+/// What the `next` version becomes if its content is an `earlier` one. That keeps its labels and its peers, and loses neither
+/// life nor copies.
 #[must_use]
-pub fn rolled_back(earlier: &Pin, mut next: Pin, following: &Following) -> Pin {
-    if !following.has_given_labels(earlier) || !following.has_given_labels(&next) {
-        next.options.name.clear();
-        next.options.metadata.iter_mut().for_each(|metadata| metadata.retain(|key, _| is_about_following(key)));
-    }
-    super::requests::extend(&mut next, earlier, true);
+pub fn rolled_back(earlier: &Pin, mut next: Pin) -> Pin {
+    copy_labels(&mut next, earlier);
     super::requests::raise(&mut next, earlier);
     Pin { allocations: earlier.allocations.clone(), ..next }
+}
+
+/// Gives a version the name and the metadata of another pin. It keeps its entry.
+pub fn copy_labels(version: &mut Pin, from: &Pin) {
+    let labels = unfollowed(from.clone()).options;
+    let metadata = version.options.metadata.get_or_insert_default();
+    metadata.retain(|key, _| is_about_following(key));
+    metadata.extend(labels.metadata.into_iter().flatten());
+    version.options.name = labels.name;
 }
 
 /// The request that makes a CID a version of this name, with its allocations. Any owner can have it.

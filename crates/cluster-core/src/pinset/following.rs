@@ -7,7 +7,7 @@
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/started/PEER       how often clients of this peer have asked to follow it. It is written with `on`, and stays
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
-//! follow/HASH/labels/HASH        a client has followed it with this pin name and metadata
+//! follow/HASH/labels             the version with which a client has followed it, as a stored pin, for its name and metadata
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
@@ -29,17 +29,18 @@
 //! No version is removed for the lack of a record.
 
 use super::digest::short_hash;
-use super::follow::{time_after, unfollowed};
+use super::follow::time_after;
 use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
+use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
 
 const CAUSE: &str = "cause/";
-const LABELS: &str = "labels/";
+const LABELS: &str = "labels";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
 
@@ -94,19 +95,19 @@ impl Following {
         self.starts().flat_map(|(_, on)| origins(on)).all(has_ended) && !self.lacks_start()
     }
 
-    /// Whether a client has followed the name with just the labels of this version. Otherwise they are the version's own.
+    /// The edit by which a client gives the name the labels of this version. Those that fit no record pass from one version
+    /// to the next.
     #[must_use]
-    pub fn has_given_labels(&self, version: &Pin) -> bool {
-        self.records.contains_key(&self.labels_of(version))
+    pub fn set_labels(&self, version: &Pin) -> Edit {
+        Edit::Record(self.key(LABELS), Some(version.to_proto()).filter(|stored| stored.len() <= RECORD_BYTES_MAX))
     }
 
-    /// The edits by which a client follows the name with these labels. They also forget those that no `current` version has.
+    /// A pin with the labels of the name, unless they are unknown, or those of a later start are still on their way.
     #[must_use]
-    pub fn give_labels(&self, new: &Pin, current: &[(Pin, Followed)]) -> Vec<Edit> {
-        let used = Vec::from_iter(current.iter().map(|(pin, _)| pin).chain([new]).map(|pin| self.labels_of(pin)));
-        let unused = self.below(LABELS).filter(|(key, _)| !used.contains(key));
-        let removed = unused.map(|(key, _)| Edit::Record(key.clone(), None));
-        removed.chain([Edit::Record(self.labels_of(new), Some(vec![1]))]).collect()
+    pub fn labels(&self, path: &str) -> Option<Pin> {
+        let asked = Pin::from_proto(self.records.get(&self.key(LABELS))?, None).ok()?;
+        let number = Followed::of(&asked.options, path)?.version;
+        self.starts().flat_map(|(_, on)| origins(on)).all(|on| on.number <= number).then_some(asked)
     }
 
     /// The number of the version after these. None is used twice, because an old export can bring a version back.
@@ -303,13 +304,6 @@ impl Following {
             let given = self.records.get(key).and_then(|record| record.strip_prefix(&maker[..]));
             given.and_then(Terms::parse).is_some_and(|given| given != terms)
         })
-    }
-
-    fn labels_of(&self, version: &Pin) -> String {
-        let options = unfollowed(version.clone()).options;
-        let texts = options.metadata.iter().flatten().flat_map(|(key, value)| [key, value]).chain([&options.name]);
-        let hashes = Vec::from_iter(texts.flat_map(|text| short_hash(&[text.as_bytes()])));
-        self.key(&format!("{LABELS}{}", data_encoding::HEXLOWER.encode(&short_hash(&[&hashes]))))
     }
 
     fn start_of(&self, Version { cid, number, by, .. }: Version) -> String {

@@ -97,15 +97,16 @@ impl MainCluster {
         request: Pin,
         purpose: Purpose,
     ) -> Result<Requests, ClusterError> {
-        let mut repeated = Vec::new();
+        let mut afterwards = Vec::new();
         for (path, followed) in Followed::all(&request.options) {
             let following = self.following(path)?;
             let start = following.start(Version::of(&request, &followed));
-            repeated.extend(following.repeated(&start));
-            self.log_records([start, following.give_labels(&request, &self.followed.versions(path)?)].concat()).await?;
+            afterwards.extend(following.repeated(&start));
+            afterwards.push(following.set_labels(&request));
+            self.log_records(start).await?;
         }
         let logged = self.set_request(owner, request, purpose).await?;
-        self.log_records(repeated).await.map(|()| logged)
+        self.log_records(afterwards).await.map(|()| logged)
     }
 
     /// Call this after a request was removed. If it was a version, one that an import brings back must not count as late.
@@ -156,7 +157,7 @@ impl MainCluster {
             // So one of the two removes a version that this peer makes meanwhile.
             let seen = identities(&self.followed.versions(&name)?);
             self.log_records(self.following(&name)?.stop(&seen)).await?;
-            self.find_versions(&name).await?;
+            let latest = self.find_versions(&name).await?.unwrap_or(latest);
             self.remove_versions(&name, &identities(&self.followed.versions(&name)?)).await?;
             return Ok(latest);
         }

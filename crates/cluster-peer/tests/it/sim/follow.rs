@@ -76,6 +76,9 @@ fn a_version_to_which_the_name_returns_keeps_its_copies_and_its_name() {
     let pin = cluster.stored(0, 1).expect("pinned");
     let number = Followed::of(&pin.options, PATH).expect("a version").version;
     assert_eq!((number, pin.options.name.as_str(), pin.allocations.len()), (3, "release", 3));
+    point(&cluster, &[0], 3);
+    cluster.run(180);
+    assert_eq!(cluster.stored(0, 3).expect("pinned").options.name, PATH);
 }
 
 fn move_version(cluster: &Cluster, item: u8, peers: &[usize]) {
@@ -220,7 +223,12 @@ fn a_lookup_does_not_undo_the_options_with_which_a_client_follows_the_name_again
             point(&cluster, &[0, 1, 2], 2);
             // The first version stays for a day if another peer has made the second.
             assert!(pinned(&cluster).ends_with(&[2]) && (resolved == 2 && at != 0 || cluster.stored(1, 1).is_none()));
-            assert_eq!(cluster.stored(1, 2).expect("pinned").options.name, "new", "{raft} {resolved} {millis}");
+            let name_of = |item| cluster.stored(1, item).expect("pinned").options.name;
+            // A version that the lookup has made first keeps its name.
+            assert!(resolved == 1 || name_of(2) == "new", "{raft} {millis}");
+            point(&cluster, &[0, 1, 2], 3);
+            cluster.run(180);
+            assert_eq!(name_of(3), "new", "{raft} {resolved} {millis}");
         }
     }
 }
