@@ -44,7 +44,7 @@ impl MainCluster {
             let pins = Arc::clone(&self.state).list().err_into();
             let this = Arc::clone(&self);
             // Last, because the tracker must have noticed what the daemon has lost.
-            let end = async move { this.check_ended_copies().await.map(|()| unpinned) };
+            let end = async move { this.check_no_orphans().await.map(|()| unpinned) };
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
             // Uploads come first: by the time that one has lost its row, its pin is here.

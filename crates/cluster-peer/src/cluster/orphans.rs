@@ -6,28 +6,35 @@ use super::MainCluster;
 use crate::usage::known;
 use cluster_component::PAGE_MAX;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::in_time;
-use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_component::tasks::blocking;
+use cluster_core::feed::trash::Trash;
 use cluster_core::pinset::replaced::Replacements;
 use cluster_core::tracker::ended;
 use cluster_types::store::Batch;
-use cluster_types::{Cid, IpfsPinStatus, Pin, PinOptions};
+use cluster_types::trash::TrashQuery;
+use cluster_types::{Cid, IpfsPinStatus, Pin, PinOptions, PinType};
 use futures::TryStreamExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How long another peer can take to look at its blocks.
-const CHECKED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Without a collection, a mark stays for this time. The record of a replacement can arrive after its unpin.
 const MARKED_FOR: Duration = Duration::from_secs(60 * 60);
 
 impl MainCluster {
-    /// Fails if this peer has had all of some content that is still needed, and no peer has that any more. It forgets what
-    /// else it has had, because the collection can remove that.
-    pub(super) async fn check_ended_copies(&self) -> Result<(), ClusterError> {
+    /// Fails if this peer has [orphans](Self::find_orphans).
+    pub(super) async fn check_no_orphans(&self) -> Result<(), ClusterError> {
+        let Some((cid, needed_by)) = self.find_orphans().await? else { return Ok(()) };
+        Err(ClusterError::Invalid(format!(
+            "no peer has a copy of {cid}, and a block of it is missing, damaged or unreadable here, so its others can look \
+             like garbage: check the disk and its permissions, add the content again, or give it up by unpinning {needed_by}"
+        )))
+    }
+
+    /// Some content that was whole here and lacks a block now, and that has no copy, with the pin that needs it. This forgets
+    /// what is not needed, because a collection can remove that.
+    pub(super) async fn find_orphans(&self) -> Result<Option<(Cid, Cid)>, ClusterError> {
+        let connector = &self.parts.connector;
         let replacements = self.replacements()?;
         let mut awaited = Vec::new();
         for successors in Vec::from_iter(replacements.successors()).chunks(PAGE_MAX) {
@@ -38,20 +45,14 @@ impl MainCluster {
         let replaced = blocking(|| self.replaced_by(awaited, &replacements))?;
         let mut after = None;
         while let Some(needed) = self.next_needed(&mut after, &replaced, Duration::ZERO).await? {
-            let without_copy = self.without_copy(needed.iter().map(|pin| pin.cid).collect()).await?;
-            for pin in needed.iter().filter(|pin| without_copy.contains(&pin.cid)) {
-                if !self.is_stored_somewhere(pin).await? {
-                    return Err(ClusterError::Invalid(format!(
-                        "no peer has all of {}, and a block of it is missing, damaged or unreadable here, so its others can \
-                         look like garbage: check the disk and its permissions, add the content again, or give it up by \
-                         unpinning {}",
-                        pin.cid,
-                        replaced.get(&pin.cid).unwrap_or(&pin.cid)
-                    )));
+            for pin in needed {
+                let has_no_pin = matches!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned) | Err(_));
+                if has_no_pin && connector.check_stored(&pin).await.is_err() {
+                    return Ok(Some((pin.cid, *replaced.get(&pin.cid).unwrap_or(&pin.cid))));
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Removes the old marks of content that is not needed. A peer can run for years without a collection.
@@ -90,7 +91,7 @@ impl MainCluster {
         Ok(replaced)
     }
 
-    /// Reads a page of the marks that have this age. Returns the content that is needed, and removes the other marks.
+    /// Reads a page of the marks that have this age. Returns the content that is wanted and has no copy, and removes the other marks.
     async fn next_needed(
         &self,
         after: &mut Option<Cid>,
@@ -101,14 +102,13 @@ impl MainCluster {
         let now = self.parts.clock.now().wall;
         let marks = blocking(|| ended::page(store, after.as_ref(), PAGE_MAX))?;
         *after = marks.last().map(|(cid, _)| *cid);
-        let mut needed = Vec::new();
+        let cids = Vec::from_iter(marks.iter().filter(|(_, at)| now.saturating_since(*at) >= age).map(|(cid, _)| *cid));
+        let wanted = cids.iter().filter_map(|cid| self.wanted_content(*cid, replaced.contains_key(cid)).transpose());
+        let mut needed: Vec<Pin> = blocking(|| wanted.collect::<Result<_, _>>())?;
+        let without_copy = BTreeSet::from_iter(self.without_copy(needed.iter().map(|pin| pin.cid).collect()).await?);
+        needed.retain(|pin| without_copy.contains(&pin.cid));
         let mut forgotten = Batch::new();
-        for (cid, _) in marks.into_iter().filter(|(_, at)| now.saturating_since(*at) >= age) {
-            match self.needed_without_pin(cid, replaced.contains_key(&cid)).await? {
-                Some(pin) => needed.push(pin),
-                None => ended::unmark(&mut forgotten, &cid),
-            }
-        }
+        cids.iter().filter(|cid| !without_copy.contains(cid)).for_each(|cid| ended::unmark(&mut forgotten, cid));
         // A collection must work on a full disk.
         if !forgotten.is_empty()
             && let Err(error) = blocking(|| store.write(forgotten))
@@ -118,28 +118,18 @@ impl MainCluster {
         Ok(after.map(|_| needed))
     }
 
-    /// The content of a CID, if this peer must keep it although its daemon has not pinned it.
-    async fn needed_without_pin(&self, cid: Cid, is_replaced: bool) -> Result<Option<Pin>, ClusterError> {
-        if let Some(pin) = self.stored_pin(cid).await?.filter(|pin| !pin.is_remote_to(&self.parts.rpc.me())) {
-            let held = self.parts.connector.pin_ls_cid(&pin).await;
-            return Ok(matches!(held, Ok(IpfsPinStatus::Unpinned) | Err(_)).then_some(pin));
+    /// The pin of a CID, or the last one of a replaced version.
+    fn wanted_content(&self, cid: Cid, is_replaced: bool) -> Result<Option<Pin>, ClusterError> {
+        let pin = self.state.get(&cid)?;
+        if pin.is_some() || !is_replaced {
+            // No peer holds the root of sharded content.
+            return Ok(pin.filter(|pin| pin.kind != PinType::Meta));
         }
-        // Without this record, it was a direct pin.
-        let whole = Pin::new(cid, PinOptions::default());
-        Ok((is_replaced && blocking(|| known::record(&*self.state, &whole))?.is_some()).then_some(whole))
-    }
-
-    /// Whether a member has all blocks of content that is not pinned.
-    async fn is_stored_somewhere(&self, pin: &Pin) -> Result<bool, ClusterError> {
-        if self.parts.connector.check_stored(pin).await.is_ok() {
-            return Ok(true);
-        }
-        for peer in self.roster.quorum().await?.present.into_iter().filter(|peer| *peer != self.parts.rpc.me()) {
-            let asking = self.parts.rpc.call::<IPFSConnector::CheckStored>(Target::Peer(peer), pin.clone());
-            if in_time(&*self.parts.clock, CHECKED_WITHIN, asking).await == Some(Ok(())) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let store = &*self.parts.store;
+        let mut query = TrashQuery::default();
+        query.cid = Some(cid);
+        let removed = Trash::load(store)?.find(store, &mut query)?.into_iter().flatten().next();
+        let last = removed.map_or_else(|| Pin::new(cid, PinOptions::default()), |removed| removed.pin);
+        Ok(known::record(&*self.state, &last)?.map(|_| last))
     }
 }

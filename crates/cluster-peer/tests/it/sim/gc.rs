@@ -180,7 +180,7 @@ fn sim_the_versions_that_several_owners_replace_by_one_pin_all_stay() {
 }
 
 #[test]
-fn sim_nothing_is_collected_while_the_last_copy_of_a_replaced_version_lacks_its_root() {
+fn sim_nothing_is_collected_or_drained_while_a_replaced_version_lacks_its_root() {
     let world = Replacing::new();
     // The new version was here before, and was collected.
     world.cluster.ask(0, |c| async move { c.unpin(&root(1)).await }).expect("unpinned");
@@ -200,10 +200,9 @@ fn sim_nothing_is_collected_while_the_last_copy_of_a_replaced_version_lacks_its_
         }
     };
 
-    damage_root(1);
-    assert!(collects(1));
     damage_root(0);
-    assert!(!collects(0));
+    assert_eq!([0, 1].map(collects), [false, true]);
+    assert!(!drains(&world.cluster));
 
     store(&world.cluster, 0, file(0).split_off(file(0).len() - 1));
     assert_eq!(world.kept(), [true, false]);
