@@ -115,8 +115,8 @@ impl MainCluster {
         let mut pin = follow::next_version(template, cid, path, next, made);
         if let Some((earlier, _)) = versions.iter().find(|(it, _)| it.cid == cid && follow::is_exclusive(it)) {
             pin = follow::rolled_back(earlier, pin);
-        } else if let Some(labels) = self.following(path)?.labels(path) {
-            follow::copy_labels(&mut pin, &labels);
+        } else {
+            follow::copy_labels(&mut pin, &self.following(path)?.labels(path, template));
         }
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);

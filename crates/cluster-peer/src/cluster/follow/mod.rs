@@ -36,7 +36,8 @@ impl MainCluster {
         };
         if pin.options.name.is_empty() {
             let own = follow::version(&self.stored_requests(pin.cid).await?, &path);
-            pin.options.name = own.map_or_else(|| path.clone(), |(own, _)| own.options.name);
+            let following = self.following(&path)?;
+            pin.options.name = own.map_or_else(|| path.clone(), |(own, _)| following.labels(&path, &own).options.name);
         }
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
@@ -102,7 +103,7 @@ impl MainCluster {
             let following = self.following(path)?;
             let start = following.start(Version::of(&request, &followed));
             afterwards.extend(following.repeated(&start));
-            afterwards.push(following.set_labels(&request));
+            afterwards.extend(following.set_labels(&request, &followed));
             self.log_records(start).await?;
         }
         let logged = self.set_request(owner, request, purpose).await?;
