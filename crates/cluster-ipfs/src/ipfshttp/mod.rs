@@ -272,10 +272,10 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin_ls_cid(&self, pin: &Pin) -> Result<IpfsPinStatus, ConnectorError> {
-        if self.damaged.contains(&pin.cid) {
-            return Ok(IpfsPinStatus::Unknown);
-        }
-        self.held_how(&pin.cid, pin.max_depth).await
+        let held = self.held_how(&pin.cid, pin.max_depth).await;
+        // Nothing protects a damaged copy whose pin is gone too. The pin of a shard is found only through its node.
+        let is_lost = matches!(held, Ok(IpfsPinStatus::Unpinned)) && !shards::is_shard(&pin.cid, pin.max_depth);
+        if self.damaged.contains(&pin.cid) && !is_lost { Ok(IpfsPinStatus::Unknown) } else { held }
     }
 
     fn pin_ls(self: Arc<Self>, kinds: &[IpfsPinStatus]) -> PageStream<IpfsPin, ConnectorError> {

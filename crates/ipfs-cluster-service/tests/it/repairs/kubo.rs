@@ -64,6 +64,7 @@ fn proc_nothing_is_collected_while_a_pin_that_a_kubo_has_lost_lacks_its_root() {
     assert!(kubo.ask(&["pin", "rm", &cid]).contains("unpinned"));
     fs::remove_file(kubo.file_of(&cid)).expect("removed");
     assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 1, "the first refusal must not end the protection");
+    assert_eq!(peer.ctl(&["verify", &cid]).code, 3);
 
     assert_eq!((peer.ctl(&["ipfs", "gc"]).code, leaf.exists()), (1, true));
 
