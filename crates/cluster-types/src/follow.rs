@@ -12,6 +12,9 @@ pub const KEY_PREFIX: &str = "follow:";
 /// The key that marks a pin which was there before a name led to it. Following never removes such a pin.
 pub const KEY_PINNED_BEFORE: &str = "follow-keeps-pin";
 
+/// Begins the word of an entry that has the pin name and the metadata of the name, if the version has others.
+pub const WORD_LABELS: &str = "labels=";
+
 /// The most versions that are kept.
 pub const KEEP_MAX: u32 = 1_000;
 
@@ -44,11 +47,12 @@ impl Followed {
         Self::all(options).find(|(other, _)| *other == path).map(|(_, followed)| followed)
     }
 
-    /// Sets the entry for a path. In a request to pin that path, this starts following it.
+    /// Sets the entry for a path, and keeps its [labels](WORD_LABELS). In a request to pin that path, this starts following it.
     pub fn set(self, options: &mut PinOptions, path: &str) {
         let by = self.by.map(|by| format!(" by={by}")).unwrap_or_default();
-        let value = format!("keep={} version={}{by}", self.keep, self.version);
-        options.metadata.get_or_insert_default().insert(format!("{KEY_PREFIX}{path}"), value);
+        let entry = options.metadata.get_or_insert_default().entry(format!("{KEY_PREFIX}{path}")).or_default();
+        let labels = entry.split(' ').find(|word| word.starts_with(WORD_LABELS)).map(|word| format!(" {word}"));
+        *entry = format!("keep={} version={}{by}{}", self.keep, self.version, labels.unwrap_or_default());
     }
 }
 

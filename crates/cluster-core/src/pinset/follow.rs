@@ -1,6 +1,7 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
 use super::following::Version;
+use super::labels;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
@@ -122,25 +123,19 @@ pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, no
         pin.options.pin_update = Some(template.cid);
     }
     followed.set(&mut pin.options, path);
+    labels::copy(&mut pin, &labels::given_to(template, path));
     pin
 }
 
 /// What the `next` version becomes if its content is an `earlier` one. That keeps its labels and its peers, and loses neither
 /// life nor copies.
 #[must_use]
-pub fn rolled_back(earlier: &Pin, mut next: Pin) -> Pin {
-    copy_labels(&mut next, earlier);
-    super::requests::raise(&mut next, earlier);
-    Pin { allocations: earlier.allocations.clone(), ..next }
-}
-
-/// Gives a version the name and the metadata of another pin. It keeps its entry.
-pub fn copy_labels(version: &mut Pin, from: &Pin) {
-    let labels = unfollowed(from.clone()).options;
-    let metadata = version.options.metadata.get_or_insert_default();
-    metadata.retain(|key, _| is_about_following(key));
-    metadata.extend(labels.metadata.into_iter().flatten());
-    version.options.name = labels.name;
+pub fn rolled_back(earlier: &Pin, next: &Pin) -> Pin {
+    let mut pin = Pin { allocations: earlier.allocations.clone(), ..next.clone() };
+    labels::copy(&mut pin, earlier);
+    labels::remember(&mut pin, next);
+    super::requests::raise(&mut pin, earlier);
+    pin
 }
 
 /// The request that makes a CID a version of this name, with its allocations. Any owner can have it.
@@ -243,7 +238,7 @@ pub fn is_exclusive(pin: &Pin) -> bool {
     pin.options.metadata.iter().flatten().filter(|(key, _)| is_about_following(key)).count() == 1
 }
 
-fn is_about_following(key: &str) -> bool {
+pub(super) fn is_about_following(key: &str) -> bool {
     key.starts_with(KEY_PREFIX) || key == KEY_PINNED_BEFORE
 }
 

@@ -7,8 +7,6 @@
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/started/PEER       how often clients of this peer have asked to follow it. It is written with `on`, and stays
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
-//! follow/HASH/labels/NUMBER/PEER the version with which a client has followed it, as a stored pin, for its name and metadata.
-//!                                Of those that were written at the same time, the highest counts
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
@@ -34,14 +32,12 @@ use super::follow::time_after;
 use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
-use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
 
 const CAUSE: &str = "cause/";
-const LABELS: &str = "labels/";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
 
@@ -94,30 +90,6 @@ impl Following {
         let seen = origins(off);
         let has_ended = |on: Origin| seen.iter().any(|seen| seen.is_same_or_after(&on));
         self.starts().flat_map(|(_, on)| origins(on)).all(has_ended) && !self.lacks_start()
-    }
-
-    /// The edits by which a client gives the name the labels of this version. Those that fit no record pass from one version
-    /// to the next.
-    #[must_use]
-    pub fn set_labels(&self, version: &Pin, followed: &Followed) -> Vec<Edit> {
-        let origin = Origin::of(Version::of(version, followed));
-        let own = self.key(&format!("{LABELS}{}/{}", origin.number, origin.peer));
-        let seen = self.below(LABELS).filter(|(key, _)| **key != own).map(|(key, _)| Edit::Record(key.clone(), None));
-        let stored = Some(version.to_proto()).filter(|stored| stored.len() <= RECORD_BYTES_MAX);
-        [Edit::Record(own.clone(), stored)].into_iter().chain(seen).collect()
-    }
-
-    /// A pin with the labels of the name. That is its `latest` version if none are recorded, or if a client has just asked
-    /// for that version, and its record is still on its way.
-    #[must_use]
-    pub fn labels(&self, path: &str, latest: &Pin) -> Pin {
-        let number = |pin: &Pin| Followed::of(&pin.options, path).map(|followed| followed.version);
-        let is_asked = |followed| self.records.contains_key(&self.start_of(Version::of(latest, &followed)));
-        let asked = Followed::of(&latest.options, path).is_some_and(is_asked).then(|| latest.clone());
-        let recorded = self.below(LABELS).filter_map(|(_, stored)| Pin::from_proto(stored, None).ok());
-        let recorded = recorded.max_by_key(|pin| (number(pin), pin.timestamp));
-        // Of two with one number, this is the record.
-        asked.into_iter().chain(recorded).max_by_key(number).unwrap_or_else(|| latest.clone())
     }
 
     /// The number of the version after these. None is used twice, because an old export can bring a version back.
@@ -449,27 +421,6 @@ mod tests {
         let stop = behind.stop(&[version(4, 130)]);
         apply(&mut behind, &stop);
         assert!(behind.is_stopped(), "a client can stop it, even if that start never arrives");
-    }
-
-    #[test]
-    fn the_labels_of_the_higher_of_two_starts_count_whatever_a_client_sets_on_its_version() {
-        const PATH: &str = "/ipns/name";
-        let before = Following::read(PATH, |_| Ok::<_, Infallible>(Records::new())).expect("read");
-        let mut merged = before.clone();
-        let [mut latest, _] = [(3, "higher"), (2, "lower")].map(|(version, name)| {
-            let followed = Followed { keep: 1, version, by: Some(PeerId::random()) };
-            let mut pin = cluster_testkit::contract::pin(1, name);
-            followed.set(&mut pin.options, PATH);
-            apply(
-                &mut merged,
-                &[before.start(Version::of(&pin, &followed)), before.set_labels(&pin, &followed)].concat(),
-            );
-            pin
-        });
-
-        latest.options.name = "marked".into();
-
-        assert_eq!(merged.labels(PATH, &latest).options.name, "higher");
     }
 
     #[test]

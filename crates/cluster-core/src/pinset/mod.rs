@@ -10,6 +10,7 @@ pub mod digest;
 pub mod expiry;
 pub mod follow;
 pub mod following;
+pub mod labels;
 pub mod leaving;
 pub mod overlaps;
 pub mod replaced;

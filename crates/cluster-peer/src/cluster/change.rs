@@ -7,7 +7,7 @@ use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::terms::Terms;
-use cluster_core::pinset::{self, requests};
+use cluster_core::pinset::{self, labels, requests};
 use cluster_types::follow::KEY_PREFIX;
 use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
@@ -67,6 +67,7 @@ impl MainCluster {
             change.apply_terms(&mut changed.options);
             if Some(owner) == named {
                 change.apply_labels(&mut changed.options);
+                labels::remember(&mut changed, request);
             }
             if changed != *request {
                 request.options =

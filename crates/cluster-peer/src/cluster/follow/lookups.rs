@@ -114,9 +114,7 @@ impl MainCluster {
         let (next, made) = self.version_after(path, &versions, followed.keep)?;
         let mut pin = follow::next_version(template, cid, path, next, made);
         if let Some((earlier, _)) = versions.iter().find(|(it, _)| it.cid == cid && follow::is_exclusive(it)) {
-            pin = follow::rolled_back(earlier, pin);
-        } else {
-            follow::copy_labels(&mut pin, &self.following(path)?.labels(path, template));
+            pin = follow::rolled_back(earlier, &pin);
         }
         let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);

@@ -17,7 +17,7 @@ use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
-use cluster_types::follow::{Followed, followed_path};
+use cluster_types::follow::{Followed, KEY_PREFIX, followed_path};
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
 
 /// The most records in one change of the consensus.
@@ -36,13 +36,14 @@ impl MainCluster {
         };
         if pin.options.name.is_empty() {
             let own = follow::version(&self.stored_requests(pin.cid).await?, &path);
-            let following = self.following(&path)?;
-            pin.options.name = own.map_or_else(|| path.clone(), |(own, _)| following.labels(&path, &own).options.name);
+            pin.options.name = own.map_or_else(|| path.clone(), |(own, _)| own.options.name);
         }
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
         let versions = self.followed.versions(&path)?;
         let (next, made) = self.version_after(&path, &versions, asked.keep)?;
+        // The client can have copied the entry of a version, with the labels in it.
+        pin.options.metadata.get_or_insert_default().remove(&format!("{KEY_PREFIX}{path}"));
         next.set(&mut pin.options, &path);
         pin.timestamp = made;
         // An update would copy all metadata from another pin, and so lose the name.
@@ -103,7 +104,6 @@ impl MainCluster {
             let following = self.following(path)?;
             let start = following.start(Version::of(&request, &followed));
             afterwards.extend(following.repeated(&start));
-            afterwards.extend(following.set_labels(&request, &followed));
             self.log_records(start).await?;
         }
         let logged = self.set_request(owner, request, purpose).await?;

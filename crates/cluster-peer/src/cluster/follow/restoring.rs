@@ -84,10 +84,7 @@ impl MainCluster {
         pin.timestamp = made;
         terms.raise(pin, path);
         let version = Version::of(pin, &followed);
-        let mut labelled = pin.clone();
-        follow::copy_labels(&mut labelled, &following.labels(path, pin));
-        let labels = following.set_labels(&labelled, &followed);
-        Ok([following.start(version), labels, vec![following.made(version, terms)]].concat())
+        Ok([following.start(version), vec![following.made(version, terms)]].concat())
     }
 
     fn as_ordinary(&self, version: Pin, path: &str) -> Restoring {
