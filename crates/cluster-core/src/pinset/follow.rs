@@ -2,6 +2,7 @@
 
 use super::following::Version;
 use super::labels;
+use super::terms::Terms;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
@@ -124,6 +125,10 @@ pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, no
     }
     followed.set(&mut pin.options, path);
     labels::copy(&mut pin, &labels::given_to(template, path));
+    // The record of the terms can be older, because earlier builds do not write it.
+    let mut given = Terms::given_to(template, path, &followed);
+    given.keep = followed.keep;
+    given.raise(&mut pin, path);
     pin
 }
 

@@ -129,6 +129,12 @@ impl Following {
         self.keys_of(version.cid, version.number, version.by).next().is_some()
     }
 
+    /// Whether a client of this cluster has asked for this version.
+    #[must_use]
+    pub fn was_asked(&self, version: Version) -> bool {
+        self.is_own(version) && !self.was_made(version)
+    }
+
     /// The terms of the name, if it has any yet.
     #[must_use]
     pub fn terms(&self) -> Option<Terms> {

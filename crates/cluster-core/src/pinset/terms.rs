@@ -136,6 +136,19 @@ mod tests {
         assert!(super::super::follow::is_exclusive(&version));
     }
 
+    #[test]
+    fn the_next_version_has_the_life_that_the_latest_had_before_a_client_shortened_it() {
+        let mut latest = terms("keep=1 min=1 max=1 depth=-1").request(pin(1, "").cid);
+        Followed::default().set(&mut latest.options, PATH);
+        Terms::remember(&mut latest);
+        latest.options.expire_at = Timestamp::from_unix(50, 0);
+
+        let next =
+            super::super::follow::next_version(&latest, pin(2, "").cid, PATH, Followed::default(), Timestamp::ZERO);
+
+        assert_eq!(next.options.expire_at, Timestamp::ZERO);
+    }
+
     proptest! {
         #[test]
         fn any_terms_that_can_be_read_are_read_back_unchanged(

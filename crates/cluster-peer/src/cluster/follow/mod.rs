@@ -23,6 +23,9 @@ use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
 
+/// How often one call writes the terms of a name. Each further time needs a later call, which writes them too.
+const TERMS_WRITES_MAX: usize = 4;
+
 impl MainCluster {
     pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
         self.pin_log.refuse_if_follower()?;
@@ -54,9 +57,21 @@ impl MainCluster {
 
     /// Records the terms of the version that a client has just asked for, and gives them to the earlier ones. These can
     /// also get a lower `keep`, because each becomes the latest when those after it are removed.
-    async fn set_terms(&self, path: &str, latest: Version, terms: Terms) -> Result<(), ClusterError> {
+    async fn set_terms(&self, path: &str, mut latest: Version, mut terms: Terms) -> Result<(), ClusterError> {
         let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
-        self.log_records(self.following(path)?.set_terms(latest, terms, writer)).await?;
+        // Calls that overlap write the record in any order. So each then writes the terms of the one that has won.
+        for _ in 0..TERMS_WRITES_MAX {
+            self.log_records(self.following(path)?.set_terms(latest, terms, writer)).await?;
+            let Some((pin, entry)) = self.followed.versions(path)?.into_iter().next() else { break };
+            let winner = Version::of(&pin, &entry);
+            let given = Terms::given_to(&pin, path, &entry);
+            let shares_record = writer.is_none() || writer == entry.by;
+            if winner == latest && given == terms || !shares_record || !self.following(path)?.was_asked(winner) {
+                break;
+            }
+            latest = winner;
+            terms = given;
+        }
         let mut earlier = identities(&self.followed.versions(path)?);
         earlier.retain(|version| version.cid != latest.cid);
         self.raise_versions(path, &earlier, terms, Some(terms.keep)).await
@@ -135,8 +150,7 @@ impl MainCluster {
     async fn restart_if_asked(&self, path: &str) -> Result<(), ClusterError> {
         self.find_versions(path).await?;
         let following = self.following(path)?;
-        let is_asked = |version: &Version| following.is_own(*version) && !following.was_made(*version);
-        let asked = identities(&self.followed.versions(path)?).into_iter().find(is_asked);
+        let asked = identities(&self.followed.versions(path)?).into_iter().find(|it| following.was_asked(*it));
         let edits = asked.filter(|_| following.is_stopped()).map(|version| following.start(version));
         self.log_records(edits.unwrap_or_default()).await
     }

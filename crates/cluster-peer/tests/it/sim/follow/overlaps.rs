@@ -1,4 +1,4 @@
-//! One client follows a name again while another removes it, or its only version.
+//! One client follows a name again while another does so too, or removes it or its only version.
 
 use super::*;
 use cluster_component::ports::sleep;
@@ -52,5 +52,32 @@ fn sim_a_start_and_a_removal_at_once_have_the_result_of_one_order() {
             let by_name = after_overlap(is_raft, true, lead);
             assert!(by_name.is_empty() || by_name == [2, 3], "{by_name:?}, raft: {is_raft}, lead: {lead}");
         }
+    }
+}
+
+#[test]
+fn sim_later_versions_have_the_options_of_the_start_that_has_won() {
+    for millis in 0..12 {
+        let cluster = Cluster::of(2, &Setup { raft: Some(founded_by(2)), ..setup(-1, -1) });
+        point(&cluster, &[0, 1], 1);
+        let scratch =
+            PinOptions { name: "scratch".into(), expire_at: cluster.expiring_in(9_000).expire_at, ..options() };
+        let other = cluster.peers[1 - millis % 2].cluster().expect("it runs");
+        let clock = Arc::clone(&cluster.peers[0].clock);
+        let both = cluster.ask(millis % 2, move |c| async move {
+            let later = async {
+                sleep(&*clock, Duration::from_millis(millis as u64)).await;
+                c.pin_path(PATH, scratch).await
+            };
+            futures::try_join!(other.pin_path(PATH, options()), later)
+        });
+        both.expect("both succeed");
+
+        point(&cluster, &[0, 1], 2);
+        cluster.run(180);
+
+        let [first, next] = [1, 2].map(|item| cluster.stored(0, item).expect("pinned").options);
+        assert_eq!(first.expire_at.is_zero(), first.name == PATH, "{millis}");
+        assert_eq!((next.name, next.expire_at), (first.name, first.expire_at), "{millis}");
     }
 }
