@@ -57,6 +57,12 @@ impl Version {
     pub fn of(request: &Pin, followed: &Followed) -> Self {
         Self { cid: request.cid, number: followed.version, by: followed.by, made_secs: request.timestamp.unix_secs() }
     }
+
+    /// Whether its number is lower than that of another version.
+    #[must_use]
+    pub fn is_before(self, other: Self) -> bool {
+        self.number < other.number
+    }
 }
 
 /// The records of one name.

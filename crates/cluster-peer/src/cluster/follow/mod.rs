@@ -66,7 +66,8 @@ impl MainCluster {
             let winner = Version::of(&pin, &entry);
             let given = Terms::given_to(&pin, path, &entry);
             let shares_record = writer.is_none() || writer == entry.by;
-            if winner == latest && given == terms || !shares_record || !self.following(path)?.was_asked(winner) {
+            let has_won = shares_record && !winner.is_before(latest) && self.following(path)?.was_asked(winner);
+            if !has_won || (winner, given) == (latest, terms) {
                 break;
             }
             latest = winner;
