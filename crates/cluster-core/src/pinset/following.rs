@@ -12,6 +12,7 @@
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
+//! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
 //!                                It is written before the version
@@ -29,15 +30,18 @@
 
 use super::digest::short_hash;
 use super::follow::time_after;
+use super::labels;
 use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
+use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
 
 const CAUSE: &str = "cause/";
+const LABELS: &str = "labels";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
 
@@ -56,12 +60,6 @@ impl Version {
     #[must_use]
     pub fn of(request: &Pin, followed: &Followed) -> Self {
         Self { cid: request.cid, number: followed.version, by: followed.by, made_secs: request.timestamp.unix_secs() }
-    }
-
-    /// Whether its number is lower than that of another version.
-    #[must_use]
-    pub fn is_before(self, other: Self) -> bool {
-        self.number < other.number
     }
 }
 
@@ -157,6 +155,34 @@ impl Following {
         let removed = Vec::from_iter(seen.chain([self.key("adopted")]).map(|key| Edit::Record(key, None)));
         [vec![Edit::Record(own, Some(terms.text().into())), given(self.start_of(version), version, terms)], removed]
             .concat()
+    }
+
+    /// The edits by which a client sets the labels of this [start](labels::of_start), as it [sets the terms](Self::set_terms).
+    /// Those that fit no record are only in the versions.
+    #[must_use]
+    pub fn set_labels(&self, start: &Pin, writer: Option<PeerId>) -> Vec<Edit> {
+        let own = self.key(&writer.map_or(LABELS.into(), |peer| format!("{LABELS}/{peer}")));
+        let seen = self.below(LABELS).filter(|(key, _)| **key != own).map(|(key, _)| Edit::Record(key.clone(), None));
+        let stored = Some(start.to_proto()).filter(|stored| stored.len() <= RECORD_BYTES_MAX);
+        [Edit::Record(own.clone(), stored)].into_iter().chain(seen).collect()
+    }
+
+    /// The edits after which the labels of the versions count alone.
+    #[must_use]
+    pub fn forget_labels(&self) -> Vec<Edit> {
+        self.below(LABELS).map(|(key, _)| Edit::Record(key.clone(), None)).collect()
+    }
+
+    /// The labels of the last start, which the `latest` version can have missed. `None` if none are recorded, or if a later
+    /// start can have made that version: one that is still running, or one at an earlier build.
+    #[must_use]
+    pub fn labels(&self, path: &str, (latest, entry): &(Pin, Followed)) -> Option<Pin> {
+        let number = |start: &Pin| Followed::of(&start.options, path).map_or(0, |entry| entry.version);
+        let given = labels::given_to(latest, path);
+        let starts = self.below(LABELS).filter_map(|(_, stored)| Pin::from_proto(stored, None).ok());
+        // Of two starts at once, the one counts whose request has won.
+        let last = starts.max_by_key(|start| (number(start), labels::are_same(start, &given)))?;
+        (number(&last) >= entry.version || self.was_made(Version::of(latest, entry))).then_some(last)
     }
 
     /// The edits by which a peer gives terms to a name that has none. Those of a client always come first.

@@ -1,6 +1,7 @@
 //! The labels of a followed name: the pin name and the metadata that its versions get. They pass from one version to the
 //! next, so they change together with a request, and survive exports. A version with labels of its own has those of the name
-//! in its entry: a stored pin, in base64url after [`WORD_LABELS`].
+//! in its entry: a stored pin, in base64url after [`WORD_LABELS`]. The last start also [records](super::following) them, because its
+//! version can be removed, or lose against a lookup.
 
 use super::follow::{is_about_following, unfollowed};
 use cluster_types::follow::{Followed, KEY_PREFIX, WORD_LABELS};
@@ -32,12 +33,24 @@ pub fn remember(request: &mut Pin, before: &Pin) {
 }
 
 /// Gives a version the labels of another pin. It keeps its entry.
-pub(super) fn copy(version: &mut Pin, from: &Pin) {
+pub fn copy(version: &mut Pin, from: &Pin) {
     let labels = only_labels(from);
     let metadata = version.options.metadata.get_or_insert_default();
     metadata.retain(|key, _| is_about_following(key));
     metadata.extend(labels.metadata.into_iter().flatten());
     version.options.name = labels.name;
+}
+
+/// What is recorded of a version that a client has asked for: the labels of the name, and its entry.
+#[must_use]
+pub fn of_start(version: &Pin, path: &str, entry: Followed) -> Pin {
+    let mut start = Pin::new(version.cid, only_labels(&given_to(version, path)));
+    entry.set(&mut start.options, path);
+    start
+}
+
+pub(super) fn are_same(one: &Pin, other: &Pin) -> bool {
+    only_labels(one) == only_labels(other)
 }
 
 fn only_labels(pin: &Pin) -> PinOptions {

@@ -10,9 +10,9 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
+use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::StreamExt;
@@ -113,6 +113,15 @@ impl MainCluster {
         }
         let (next, made) = self.version_after(path, &versions, followed.keep)?;
         let mut pin = follow::next_version(template, cid, path, next, made);
+        let following = self.following(path)?;
+        match following.labels(path, &versions[0]) {
+            Some(start) => labels::copy(&mut pin, &start),
+            // Its maker writes no records, so these can be outdated.
+            None if !following.is_own(Version::of(latest, followed)) => {
+                self.log_records(following.forget_labels()).await?
+            }
+            None => {}
+        }
         if let Some((earlier, _)) = versions.iter().find(|(it, _)| it.cid == cid && follow::is_exclusive(it)) {
             pin = follow::rolled_back(earlier, &pin);
         }

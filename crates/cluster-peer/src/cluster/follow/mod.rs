@@ -13,10 +13,10 @@ use crate::pinlog::Change;
 use cluster_component::component::Leadership;
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::follow;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
+use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::{Followed, KEY_PREFIX, followed_path};
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
 
@@ -52,30 +52,37 @@ impl MainCluster {
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
-        self.set_terms(&path, Version::of(&logged, &next), Terms::of(&logged, &asked)).await.map(|()| logged)
+        self.set_terms(&path, (logged.clone(), next)).await.map(|()| logged)
     }
 
-    /// Records the terms of the version that a client has just asked for, and gives them to the earlier ones. These can
-    /// also get a lower `keep`, because each becomes the latest when those after it are removed.
-    async fn set_terms(&self, path: &str, mut latest: Version, mut terms: Terms) -> Result<(), ClusterError> {
+    /// Records the terms and the labels of the version that a client has just asked for, and gives the terms to the earlier
+    /// ones. These can also get a lower `keep`, because each becomes the latest when those after it are removed.
+    async fn set_terms(&self, path: &str, mut start: (Pin, Followed)) -> Result<(), ClusterError> {
         let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
-        // Calls that overlap write the record in any order. So each then writes the terms of the one that has won.
+        let asked = Terms::of(&start.0, &start.1);
+        let edits = |following: &Following, (pin, entry): &(Pin, Followed)| {
+            let terms = following.set_terms(Version::of(pin, entry), Terms::given_to(pin, path, entry), writer);
+            [terms, following.set_labels(&labels::of_start(pin, path, *entry), writer)].concat()
+        };
+        // Calls that overlap write the records in any order. So each then writes those of the one that has won.
         for _ in 0..TERMS_WRITES_MAX {
-            self.log_records(self.following(path)?.set_terms(latest, terms, writer)).await?;
-            let Some((pin, entry)) = self.followed.versions(path)?.into_iter().next() else { break };
-            let winner = Version::of(&pin, &entry);
-            let given = Terms::given_to(&pin, path, &entry);
-            let shares_record = writer.is_none() || writer == entry.by;
-            let has_won = shares_record && !winner.is_before(latest) && self.following(path)?.was_asked(winner);
-            if !has_won || (winner, given) == (latest, terms) {
-                break;
+            self.log_records(edits(&self.following(path)?, &start)).await?;
+            let following = self.following(path)?;
+            let has_won = |(pin, entry): &(Pin, Followed)| {
+                let shares_records = writer.is_none() || writer == entry.by;
+                // In a conflict, the update of a lookup can get the entry of a client.
+                let is_start = pin.options.pin_update.is_none() && following.was_asked(Version::of(pin, entry));
+                shares_records && is_start && entry.version >= start.1.version
+            };
+            match self.followed.versions(path)?.into_iter().next().filter(has_won) {
+                Some(winner) if edits(&following, &winner) != edits(&following, &start) => start = winner,
+                _ => break,
             }
-            latest = winner;
-            terms = given;
         }
         let mut earlier = identities(&self.followed.versions(path)?);
-        earlier.retain(|version| version.cid != latest.cid);
-        self.raise_versions(path, &earlier, terms, Some(terms.keep)).await
+        earlier.retain(|version| version.cid != start.0.cid);
+        let terms = asked.and(Terms::given_to(&start.0, path, &start.1));
+        self.raise_versions(path, &earlier, terms, Some(start.1.keep)).await
     }
 
     /// Gives versions at least these terms, and exactly this `keep`, if there is one.

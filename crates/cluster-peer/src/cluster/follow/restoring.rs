@@ -84,7 +84,7 @@ impl MainCluster {
         pin.timestamp = made;
         terms.raise(pin, path);
         let version = Version::of(pin, &followed);
-        Ok([following.start(version), vec![following.made(version, terms)]].concat())
+        Ok([following.start(version), following.forget_labels(), vec![following.made(version, terms)]].concat())
     }
 
     fn as_ordinary(&self, version: Pin, path: &str) -> Restoring {

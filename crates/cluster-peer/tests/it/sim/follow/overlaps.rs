@@ -59,9 +59,12 @@ fn sim_a_start_and_a_removal_at_once_have_the_result_of_one_order() {
 fn sim_later_versions_have_the_options_of_the_start_that_has_won() {
     for millis in 0..12 {
         let cluster = Cluster::of(2, &Setup { raft: Some(founded_by(2)), ..setup(-1, -1) });
-        point(&cluster, &[0, 1], 1);
         let scratch =
             PinOptions { name: "scratch".into(), expire_at: cluster.expiring_in(9_000).expire_at, ..options() };
+        let first = scratch.clone();
+        point(&cluster, &[0, 1], 3);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, first).await }).expect("pinned");
+        point(&cluster, &[0, 1], 1);
         let other = cluster.peers[1 - millis % 2].cluster().expect("it runs");
         let clock = Arc::clone(&cluster.peers[0].clock);
         let both = cluster.ask(millis % 2, move |c| async move {
@@ -76,8 +79,24 @@ fn sim_later_versions_have_the_options_of_the_start_that_has_won() {
         point(&cluster, &[0, 1], 2);
         cluster.run(180);
 
+        assert!(cluster.stored(0, 3).expect("pinned").options.expire_at.is_zero(), "either order renews it");
         let [first, next] = [1, 2].map(|item| cluster.stored(0, item).expect("pinned").options);
         assert_eq!(first.expire_at.is_zero(), first.name == PATH, "{millis}");
         assert_eq!((next.name, next.expire_at), (first.name, first.expire_at), "{millis}");
     }
+}
+
+#[test]
+fn the_labels_of_the_last_start_outlast_its_version() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    for (item, name) in [(1, "trial"), (2, "paid")] {
+        point(&cluster, &[0], item);
+        let options = PinOptions { name: name.into(), ..options() };
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    }
+
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    cluster.run(180);
+
+    assert_eq!(cluster.stored(0, 2).expect("pinned again").options.name, "paid");
 }
