@@ -55,8 +55,7 @@ impl MainCluster {
         }
         if purpose.is_verbatim() {
             let restoring = Box::pin(self.plan_restoring(owner, pin, purpose, Source::Outside)).await?;
-            let owner = restoring.owner.clone();
-            let logged = Box::pin(self.log_restoring(restoring)).await?;
+            let (owner, logged) = Box::pin(self.log_restoring(restoring)).await?;
             return self.as_logged(&owner, logged).await;
         }
         let logged = match owner.is_followed() {

@@ -39,7 +39,10 @@ impl MainCluster {
         self.pin_log.check_writable()?;
         let restoring = self.plan_restoring(owner, pin, Purpose::Missing, Source::Trash).await?;
         owner.clone_from(&restoring.owner);
-        if is_dry_run { Ok(()) } else { self.log_restoring(restoring).await.map(drop) }
+        if !is_dry_run {
+            *owner = self.log_restoring(restoring).await?.0;
+        }
+        Ok(())
     }
 
     /// Returns the request to log, the pins of its shards, and what is left of its content.

@@ -28,6 +28,8 @@ pub(in crate::cluster) struct Restoring {
     records: Vec<Edit>,
     /// Those of them that are [written again](Following::repeated).
     repeated: Vec<Edit>,
+    /// Its names, each with the entry that its CID had when this was planned.
+    seen: Vec<(String, Option<Followed>)>,
 }
 
 impl MainCluster {
@@ -43,11 +45,14 @@ impl MainCluster {
         let names = Vec::from_iter(names.map(|(path, followed)| (path.to_owned(), followed)));
         let mut records = Vec::new();
         let mut repeated = Vec::new();
+        let mut seen = Vec::new();
         for (path, followed) in &names {
             self.parts.consensus.wait_for_sync().await?;
             let versions = self.followed.versions(path)?;
             let following = self.following(path)?;
-            let is_present = versions.iter().any(|(other, entry)| (other.cid, entry) == (pin.cid, followed));
+            let entry = versions.iter().find(|(other, _)| other.cid == pin.cid).map(|(_, entry)| *entry);
+            seen.push((path.clone(), entry));
+            let is_present = entry == Some(*followed);
             let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             if is_present || source == Source::Outside && following.is_inherited() && !is_superseded {
@@ -59,14 +64,30 @@ impl MainCluster {
             records.extend(self.follow_again(&mut pin, path, *followed, &following)?);
             repeated.extend(following.repeated(&records));
         }
-        Ok(Restoring { owner: owner.clone(), pin, purpose, records, repeated })
+        Ok(Restoring { owner: owner.clone(), pin, purpose, records, repeated, seen })
     }
 
-    /// Returns all requests for the CID.
-    pub(in crate::cluster) async fn log_restoring(&self, restoring: Restoring) -> Result<Requests, ClusterError> {
-        self.log_records(restoring.records).await?;
-        let logged = self.set_request(&restoring.owner, restoring.pin, restoring.purpose).await?;
-        self.log_records(restoring.repeated).await.map(|()| logged)
+    /// Returns the owner that has got the request, and all requests for the CID.
+    pub(in crate::cluster) async fn log_restoring(
+        &self,
+        planned: Restoring,
+    ) -> Result<(Owner, Requests), ClusterError> {
+        self.log_records(planned.records.clone()).await?;
+        let decide = async |before: Requests| {
+            // The CID can have become another version meanwhile, or be none any more.
+            let has_changed = |(path, seen): &&(String, Option<Followed>)| {
+                let entry = follow::version(&before, path).map(|(_, entry)| entry);
+                entry != *seen && entry != Followed::of(&planned.pin.options, path)
+            };
+            let ordinary =
+                planned.seen.iter().find(has_changed).map(|(path, _)| self.as_ordinary(planned.pin.clone(), path));
+            let Restoring { owner, pin, purpose, .. } = ordinary.as_ref().unwrap_or(&planned);
+            let change = self.decide_request(owner, pin.clone(), *purpose, false, before).await?;
+            Ok(change.map(|logged| (owner.clone(), logged)))
+        };
+        let (owner, logged) = self.pin_log.change(planned.pin.cid, decide).await?;
+        let logged = self.noted(logged);
+        self.log_records(planned.repeated).await.map(|()| (owner, logged))
     }
 
     /// Makes a request a new version of this peer, with the terms that its name had last. Returns the records for that.
@@ -91,6 +112,6 @@ impl MainCluster {
         let owner = follow::ordinary_owner(&version, path);
         let mut pin = Pin { timestamp: self.parts.clock.now().wall, ..follow::unfollowed(version) };
         pin.options.pin_update = None;
-        Restoring { owner, pin, purpose: Purpose::Extend, records: Vec::new(), repeated: Vec::new() }
+        Restoring { owner, pin, purpose: Purpose::Extend, records: Vec::new(), repeated: Vec::new(), seen: Vec::new() }
     }
 }

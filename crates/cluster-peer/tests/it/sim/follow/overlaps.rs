@@ -100,3 +100,27 @@ fn the_labels_of_the_last_start_outlast_its_version() {
 
     assert_eq!(cluster.stored(0, 2).expect("pinned again").options.name, "paid");
 }
+
+#[test]
+fn sim_an_import_does_not_undo_a_start_at_the_same_time() {
+    for millis in 0..30 {
+        let cluster = Cluster::of(2, &Setup { raft: Some(founded_by(2)), ..setup(-1, -1) });
+        point(&cluster, &[0, 1], 1);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options()).await }).expect("pinned");
+        let exported = cluster.stored(0, 1).expect("pinned");
+        let clock = Arc::clone(&cluster.peers[0].clock);
+
+        let both = cluster.ask(0, move |c| async move {
+            let import = async {
+                sleep(&*clock, Duration::from_millis(3 * millis)).await;
+                c.request(Owner::followed(PATH), exported, Purpose::Verbatim).await
+            };
+            futures::try_join!(c.pin_path(PATH, PinOptions { name: "paid".into(), ..options() }), import)
+        });
+
+        both.expect("both succeed");
+        cluster.run(1);
+        let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+        assert_eq!(requests.by_owner[&Owner::followed(PATH)].options.name, "paid", "{millis}");
+    }
+}
