@@ -49,6 +49,14 @@ pub fn of_start(version: &Pin, path: &str, entry: Followed) -> Pin {
     start
 }
 
+/// Whether a lookup has made this version without knowing the labels of this start, and no client has set others.
+#[must_use]
+pub fn has_missed(version: &Pin, start: &Pin, path: &str) -> bool {
+    let number = |pin: &Pin| Followed::of(&pin.options, path).map(|entry| entry.version);
+    let is_late = version.options.pin_update.is_some() && number(version) >= number(start);
+    is_late && !are_same(version, start) && are_same(version, &given_to(version, path))
+}
+
 pub(super) fn are_same(one: &Pin, other: &Pin) -> bool {
     only_labels(one) == only_labels(other)
 }

@@ -90,7 +90,7 @@ impl MainCluster {
         self.log_records(following.adopt(terms)).await.map(|()| terms)
     }
 
-    /// Gives the terms of a name to the versions that peers have made before they knew them.
+    /// Gives the terms and the labels of a name to the versions that peers have made before they knew them.
     pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
         let following = self.following(path)?;
@@ -100,7 +100,25 @@ impl MainCluster {
         // An import can have replaced the entry from which a new cluster would take the terms.
         let replaced = Some(late[0]).filter(|version| latest.1.keep < terms.keep && !following.is_own(*version));
         late.retain(|version| following.has_other_terms(*version, terms) || replaced == Some(*version));
-        self.raise_versions(path, &late, terms, None).await
+        self.raise_versions(path, &late, terms, None).await?;
+        let Some(start) = following.labels(path, latest) else { return Ok(()) };
+        for (pin, entry) in &versions {
+            if labels::has_missed(pin, &start, path) && following.is_own(Version::of(pin, entry)) {
+                self.relabel(path, pin, &start).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a version the labels of a start, unless it has changed since it was read.
+    async fn relabel(&self, path: &str, version: &Pin, start: &Pin) -> Result<(), ClusterError> {
+        let owner = Owner::followed(path);
+        let decide = async |before: Requests| {
+            let Some(mut pin) = before.of(&owner).filter(|pin| pin == version) else { return Ok(Change::none(())) };
+            labels::copy(&mut pin, start);
+            Ok(self.decide_request(&owner, pin, Purpose::Verbatim, false, before).await?.map(drop))
+        };
+        self.pin_log.change(version.cid, decide).await
     }
 
     async fn pin_version(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
