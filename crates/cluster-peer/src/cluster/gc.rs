@@ -1,7 +1,6 @@
 //! Garbage collection over all peers, and the release of content from before a cleanup or an import.
 
 use super::MainCluster;
-use super::gc_roots::TRASH_KEPT;
 use crate::former::{self, List};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -9,13 +8,12 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Targ
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::replaced;
 use cluster_types::health::PinsetState;
-use cluster_types::{Cid, GlobalRepoGc, PeerId, RepoGc, RepoGcKey, Timestamp, TrackerStatus};
+use cluster_types::{Cid, GlobalRepoGc, PeerId, RepoGc, Timestamp, TrackerStatus};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
@@ -66,12 +64,7 @@ impl MainCluster {
         let _errors_only_leave_garbage =
             in_time(&*self.parts.clock, UNPINNED_WITHIN, self.settle_early_uploads()).await;
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
-        let mut keys = self.parts.connector.repo_gc().await?;
-        if self.has_kept_trash.load(Ordering::Relaxed)
-            && Arc::clone(&self.feed).removed_cids().try_any(|page| ready(!page.is_empty())).await?
-        {
-            keys.push(RepoGcKey { key: None, error: TRASH_KEPT.into() });
-        }
+        let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
     }

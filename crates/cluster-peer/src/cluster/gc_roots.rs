@@ -14,10 +14,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-pub(super) const TRASH_KEPT: &str = "the content of the trash stays, because a member that does not answer can have restored or \
-                                     renewed a pin: start it, or remove it with `ipfs-cluster-ctl peers rm`";
+const TRASH_KEPT: &str = "the content of the trash stays, because a member that does not answer can have restored or \
+                          renewed a pin: start it, or remove it with `ipfs-cluster-ctl peers rm`";
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
@@ -56,9 +55,7 @@ impl MainCluster {
 
     /// The trash, unless this peer has all changes that were acknowledged. One of them can restore or renew a pin.
     async fn restorable(&self) -> PageStream<Cid, ClusterError> {
-        let is_kept = !self.config.follower_mode && self.feed.is_open() && !self.has_acknowledged_changes().await;
-        self.has_kept_trash.store(is_kept, Ordering::Relaxed);
-        if !is_kept {
+        if self.config.follower_mode || !self.feed.is_open() || self.has_acknowledged_changes().await {
             return stream::empty().boxed();
         }
         tracing::warn!("{TRASH_KEPT}");

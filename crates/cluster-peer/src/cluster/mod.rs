@@ -154,8 +154,6 @@ pub struct MainCluster {
     daemon_answers: AtomicBool,
     /// Whether it did not answer before that either. Other peers then do not count its copies.
     daemon_is_down: AtomicBool,
-    /// Whether the latest collection has kept the content of the trash.
-    has_kept_trash: AtomicBool,
     /// Whether this peer is no longer a member: it was removed, or it left.
     removed: watch::Sender<bool>,
     /// Why the pinset cannot be used, if it cannot.
@@ -238,7 +236,6 @@ impl MainCluster {
             contacts: Mutex::default(),
             daemon_answers: AtomicBool::new(false),
             daemon_is_down: AtomicBool::new(false),
-            has_kept_trash: AtomicBool::new(false),
             removed,
             failed,
             roster,

@@ -91,9 +91,9 @@ fn sim_a_pin_that_was_renewed_behind_a_partition_has_its_content_after_a_collect
     cluster.ask(2, |c| async move { c.pin(renewed).await }).expect("pinned");
     cluster.run(900);
 
-    let collected = cluster.ask(0, |c| async move { c.repo_gc_local().await }).expect("collected");
+    assert_eq!(cluster.ask(0, |c| async move { c.pin_get(&root(0)).await }), Err(ClusterError::NotPinned));
+    collect(&cluster);
 
-    assert!(matches!(&collected.keys[..], [row] if row.error.contains("trash stays")), "{collected:?}");
     assert_eq!(cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(0))), Some(true));
 }
 
