@@ -105,6 +105,7 @@ impl MainCluster {
         let cids = Vec::from_iter(marks.iter().filter(|(_, at)| now.saturating_since(*at) >= age).map(|(cid, _)| *cid));
         let wanted = cids.iter().filter_map(|cid| self.wanted_content(*cid, replaced.contains_key(cid)).transpose());
         let mut needed: Vec<Pin> = blocking(|| wanted.collect::<Result<_, _>>())?;
+        needed.retain(can_have_orphans);
         let without_copy = BTreeSet::from_iter(self.without_copy(needed.iter().map(|pin| pin.cid).collect()).await?);
         needed.retain(|pin| without_copy.contains(&pin.cid));
         let mut forgotten = Batch::new();
@@ -118,12 +119,14 @@ impl MainCluster {
         Ok(after.map(|_| needed))
     }
 
-    /// The pin of a CID, or the last one of a replaced version.
+    /// The pin of a CID, or the last one of a replaced version, if its content was complete.
     fn wanted_content(&self, cid: Cid, is_replaced: bool) -> Result<Option<Pin>, ClusterError> {
-        let pin = self.state.get(&cid)?;
-        if pin.is_some() || !is_replaced {
-            // No peer holds the root of sharded content.
-            return Ok(pin.filter(|pin| pin.kind != PinType::Meta));
+        if let Some(pin) = self.state.get(&cid)? {
+            // It can have been whole only as a direct pin.
+            return Ok(known::was_complete(&*self.state, &pin)?.then_some(pin));
+        }
+        if !is_replaced {
+            return Ok(None);
         }
         let store = &*self.parts.store;
         let mut query = TrashQuery::default();
@@ -132,4 +135,9 @@ impl MainCluster {
         let last = removed.map_or_else(|| Pin::new(cid, PinOptions::default()), |removed| removed.pin);
         Ok(known::record(&*self.state, &last)?.map(|_| last))
     }
+}
+
+/// Whether a copy can have blocks below its root. No peer holds the root of sharded content.
+fn can_have_orphans(pin: &Pin) -> bool {
+    pin.kind != PinType::Meta && pin.max_depth != 0 && pin.cid.codec() != dag::RAW
 }

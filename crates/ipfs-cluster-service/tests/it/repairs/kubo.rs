@@ -61,6 +61,7 @@ fn proc_nothing_is_collected_while_a_pin_that_a_kubo_has_lost_lacks_its_root() {
     let (_place, peer) = peer_of(&kubo, "720h");
     let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
     let leaf = kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"));
+    until(&peer, &["du"], |largest| largest.contains(&cid));
     assert!(kubo.ask(&["pin", "rm", &cid]).contains("unpinned"));
     fs::remove_file(kubo.file_of(&cid)).expect("removed");
     assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 1, "the first refusal must not end the protection");
