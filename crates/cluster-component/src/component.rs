@@ -23,7 +23,7 @@ pub use self::backups::{BackupReports, Backups};
 pub use self::cluster::{Copies, Members, PartsHold, Reports, ShardedOrder};
 pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, ProgressSink};
 pub use self::consensus::{CatchUp, Consensus, Leadership, PinsetChange};
-pub use self::decision::{Basis, Decision, Draft, Verdict, versions_of};
+pub use self::decision::{Basis, Decision, Draft, Subject, Verdict, versions_of};
 pub use self::gc_roots::{GcRoots, GcRootsPort};
 pub use self::pins::{ChooseOwners, ChooseSuccessor, Pins, Replacement, Successor, Upload};
 pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator};

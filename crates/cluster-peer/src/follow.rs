@@ -6,10 +6,9 @@ use cluster_component::errors::ClusterError;
 use cluster_component::tasks::lock_blocking;
 use cluster_core::pinset::follow;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Pin, Requests};
 use futures::StreamExt;
 use parking_lot::Mutex;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -81,22 +80,24 @@ impl FollowedNames {
         }
     }
 
-    /// The pinned versions of a name, the latest first. Forgets the others.
-    pub(crate) fn versions(&self, path: &str) -> Result<Vec<(Pin, Followed)>, ClusterError> {
+    /// Reads the requests for the versions of a name, also of those among `further` CIDs. Forgets the others.
+    pub(crate) fn read(
+        &self,
+        path: &str,
+        further: impl Iterator<Item = Cid>,
+    ) -> Result<BTreeMap<Cid, Requests>, ClusterError> {
         let mut names = lock_blocking(&self.names);
-        let Some(name) = names.get_mut(path) else { return Ok(Vec::new()) };
-        let mut versions = Vec::new();
+        let name = names.entry(path.to_owned()).or_default();
+        name.cids.extend(further);
+        let mut versions = BTreeMap::new();
         for cid in &name.cids {
-            versions.extend(follow::version(&self.state.requests(cid)?, path));
+            let requests = self.state.requests(cid)?;
+            versions.extend(follow::names(&requests).contains(path).then_some((*cid, requests)));
         }
-        name.cids = versions.iter().map(|(pin, _)| pin.cid).collect();
+        name.cids = versions.keys().copied().collect();
         if versions.is_empty() {
             names.remove(path);
         }
-        // Of two versions that were made at once, a client's is the later one: it has the new options. A lookup's is an update.
-        versions.sort_by_key(|(pin, followed)| {
-            Reverse((followed.version, pin.options.pin_update.is_none(), pin.timestamp))
-        });
         Ok(versions)
     }
 }

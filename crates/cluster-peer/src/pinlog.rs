@@ -2,13 +2,15 @@
 //! It also decides whether this peer can change the pinset at all.
 
 use crate::cluster::{ClusterConfig, Parts, REMOVED};
-use crate::turns::Turns;
-use cluster_component::component::{Basis, Consensus, Decision, StateRead, Verdict};
+use crate::turns::{Turn, Turns};
+use cluster_component::component::{Basis, Consensus, Decision, StateRead, Subject, Verdict};
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::ports::{Clock, Network};
 use cluster_component::rpc::Caller;
-use cluster_component::tasks::SharedBlocking;
+use cluster_component::tasks::{SharedBlocking, blocking};
 use cluster_component::trace::{self, SpanKind, TraceId, Tracer, Value};
+use cluster_core::pinset::follow;
+use cluster_core::pinset::following::Following;
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin, Requests, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +18,18 @@ use std::time::Duration;
 /// For how long a change is decided again. Raft lets the members take turns, so it normally needs a few attempts.
 const RETRIED_FOR: Duration = Duration::from_secs(30);
 
+/// The most records in one change that has nothing else.
+const RECORDS_AT_ONCE: usize = 256;
+
 /// What a caller of [`PinLog::change`] has decided.
 pub(crate) struct Change<T> {
-    edits: Vec<Edit>,
+    /// Its bases are what the caller has read by itself.
+    decision: Decision,
     /// The pin that results, unless the edits remove requests. It is for traces.
     pin: Option<Pin>,
-    result: T,
+    /// Whether it takes requests from a CID that it does not pin.
+    removes: bool,
+    pub(crate) result: T,
 }
 
 impl<T> Change<T> {
@@ -36,27 +44,35 @@ impl<T> Change<T> {
 
     /// Edits that result in this pin.
     pub(crate) fn pinning(pin: Pin, edits: Vec<Edit>, result: T) -> Self {
-        Self { edits, pin: Some(pin), result }
+        Self { decision: Decision::unconditional(edits), pin: Some(pin), removes: false, result }
     }
 
     /// Edits that remove requests.
     pub(crate) fn removing(edits: Vec<Edit>, result: T) -> Self {
-        Self { edits, pin: None, result }
+        Self { removes: !edits.is_empty(), decision: Decision::unconditional(edits), pin: None, result }
     }
 
-    /// This change, and then another one that removes requests.
-    pub(crate) fn and(mut self, removal: Change<()>) -> Self {
-        self.edits.extend(removal.edits);
-        self
+    /// Adds another change after this one, and returns its result.
+    pub(crate) fn add<U>(&mut self, next: Change<U>) -> U {
+        self.decision.bases.extend(next.decision.bases);
+        self.decision.edits.extend(next.decision.edits);
+        self.pin = next.pin.or(self.pin.take());
+        self.removes |= next.removes;
+        next.result
     }
 
-    /// Whether it takes requests from a CID that it does not pin.
-    fn removes(&self) -> bool {
-        self.edits.iter().any(|edit| edit.cid() != self.pin.as_ref().map(|pin| pin.cid))
+    /// Adds edits of records. A consensus that has none skips them.
+    pub(crate) fn add_records(&mut self, edits: Vec<Edit>) {
+        self.decision.edits.extend(edits);
+    }
+
+    /// Lets the change take effect only while this holds.
+    pub(crate) fn add_basis(&mut self, basis: Basis) {
+        self.decision.bases.push(basis);
     }
 
     pub(crate) fn map<U>(self, map: impl FnOnce(T) -> U) -> Change<U> {
-        Change { edits: self.edits, pin: self.pin, result: map(self.result) }
+        Change { decision: self.decision, pin: self.pin, removes: self.removes, result: map(self.result) }
     }
 }
 
@@ -135,13 +151,15 @@ impl PinLog {
     where
         F: Future<Output = Result<Change<T>, ClusterError>>,
     {
-        self.change_all([cid], |[requests]| decide(requests)).await
+        self.change_all([cid], &[], |[requests]| decide(requests)).await
     }
 
-    /// As [`change`](Self::change), for several CIDs in one step. A CID can be given twice.
+    /// As [`change`](Self::change), for several CIDs in one step. A CID can be given twice. It takes turns with the other
+    /// changes of these followed `names`, and of those of which the CIDs are versions.
     pub(crate) async fn change_all<T, F, const N: usize>(
         &self,
         cids: [Cid; N],
+        names: &[&str],
         decide: impl Fn([Requests; N]) -> F,
     ) -> Result<T, ClusterError>
     where
@@ -149,56 +167,73 @@ impl PinLog {
     {
         self.check_writable()?;
         let begun = self.clock.now().wall;
-        let turns = self.turns.take_all(&cids).await?;
+        let (turns, mut requests) = self.take_turns(cids, names).await?;
         let fail = |error: &ConsensusError| turns.iter().for_each(|turn| turn.fail(error));
         let until = self.clock.now().mono + RETRIED_FOR;
         let mut is_synced = false;
-        let mut outdated = None;
-        while outdated.is_none() || self.clock.now().mono < until {
-            let (bases, requests) = self.read_all(cids).await?;
-            // Unless this peer has received the change that came in between, the decision would be the same again.
-            if outdated.take().as_ref() != Some(&bases) {
-                match decide(requests).await {
-                    Ok(change) if !change.edits.is_empty() => {
-                        if change.removes() {
-                            self.check_removable()?;
-                        }
-                        let Change { edits, pin, result } = change;
-                        if self.log(cids[0], bases.clone(), edits, pin, begun).await.inspect_err(fail)?
-                            == Verdict::Applied
-                        {
-                            return Ok(result);
-                        }
-                        outdated = Some(bases);
-                        continue;
+        loop {
+            let read = Vec::from_iter(cids.iter().zip(&requests).map(|(cid, requests)| Basis::of(*cid, requests)));
+            let must_wait = match decide(requests).await {
+                Ok(Change { mut decision, pin, removes, result }) if !decision.edits.is_empty() => {
+                    if removes {
+                        self.check_removable()?;
                     }
-                    // The consensus does not check a decision without edits. A change that another peer has
-                    // acknowledged can still be on its way.
-                    Ok(_) | Err(ClusterError::NotPinned) if !is_synced => {}
-                    decided => return decided.map(|change| change.result),
+                    decision.bases.extend(read);
+                    // Raft counts the refusals for each basis.
+                    decision.bases.sort_unstable();
+                    decision.bases.dedup();
+                    let bases = decision.bases.clone();
+                    if self.log(decision, pin, begun).await.inspect_err(fail)? == Verdict::Applied {
+                        return Ok(result);
+                    }
+                    if self.clock.now().mono >= until {
+                        break;
+                    }
+                    // Unless this peer has received the change that came in between, the decision would be the same again.
+                    blocking(|| Basis::all_hold(&bases, &*self.state))?
                 }
+                // The consensus does not check a decision without edits. A change that another peer has
+                // acknowledged can still be on its way.
+                Ok(_) | Err(ClusterError::NotPinned) if !is_synced => true,
+                decided => return decided.map(|change| change.result),
+            };
+            if must_wait {
+                self.consensus.wait_for_sync().await.inspect_err(fail)?;
+                is_synced = true;
             }
-            self.consensus.wait_for_sync().await.inspect_err(fail)?;
-            is_synced = true;
+            requests = self.read_all(cids).await?;
         }
         let error = ConsensusError::Busy(format!(
             "cannot change {}: other peers keep changing it, or their pinset differs (retry, or check `ipfs-cluster-ctl health`)",
-            cids[0]
+            cids.first().map_or_else(|| names.join(", "), Cid::to_string)
         ));
         fail(&error);
         Err(error.into())
     }
 
-    async fn read_all<const N: usize>(&self, cids: [Cid; N]) -> Result<(Vec<Basis>, [Requests; N]), ClusterError> {
+    /// Also returns the requests that the CIDs have then.
+    async fn take_turns<const N: usize>(
+        &self,
+        cids: [Cid; N],
+        names: &[&str],
+    ) -> Result<(Vec<Turn<'_>>, [Requests; N]), ClusterError> {
+        let mut turns = self.turns.take_all(cids.map(Subject::Cid).into()).await?;
+        let requests = self.read_all(cids).await?;
+        let names = requests.iter().flat_map(follow::names).chain(names.iter().copied());
+        let names = Vec::from_iter(names.map(|path| Subject::Records(Following::prefix(path))));
+        if names.is_empty() {
+            return Ok((turns, requests));
+        }
+        turns.extend(self.turns.take_all(names).await?);
+        Ok((turns, self.read_all(cids).await?))
+    }
+
+    async fn read_all<const N: usize>(&self, cids: [Cid; N]) -> Result<[Requests; N], ClusterError> {
         let mut all = cids.map(|_| Requests::default());
-        let mut bases = Vec::with_capacity(N);
         for (cid, requests) in cids.into_iter().zip(&mut all) {
             *requests = self.requests(cid).await?;
-            bases.push(Basis::of(cid, requests));
         }
-        // Raft counts the refusals for each basis.
-        bases.dedup();
-        Ok((bases, all))
+        Ok(all)
     }
 
     /// Fails if [`change`](Self::change) would, and writes nothing.
@@ -208,19 +243,20 @@ impl PinLog {
     {
         self.check_writable()?;
         self.consensus.wait_for_sync().await?;
-        if decide(self.requests(cid).await?).await?.removes() { self.check_removable() } else { Ok(()) }
+        if decide(self.requests(cid).await?).await?.removes { self.check_removable() } else { Ok(()) }
     }
 
     /// Logs edits in the name of the user for whom this task works, and reports spans about it. The trace ID of a pin
     /// follows from its timestamp, so the span of the whole operation, which began earlier, is created only here.
     async fn log(
         &self,
-        cid: Cid,
-        bases: Vec<Basis>,
-        edits: Vec<Edit>,
+        Decision { bases, edits }: Decision,
         pin: Option<Pin>,
         begun: Timestamp,
     ) -> Result<Verdict, ConsensusError> {
+        let Some(cid) = pin.as_ref().map(|pin| pin.cid).or_else(|| edits.iter().find_map(Edit::cid)) else {
+            return self.submit(Decision { bases, edits }).await;
+        };
         let actor = Caller::current().map(|caller| caller.actor.clone()).unwrap_or_default();
         let edits = edits.into_iter().map(|edit| edit.by(actor.clone())).collect();
         let trace = || pin.as_ref().map_or_else(|| TraceId::of_unpin(&cid), TraceId::of_pin);
@@ -232,12 +268,38 @@ impl PinLog {
             span.with("allocations", Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX)))
         });
         let span = self.tracer.begin(trace, inner, SpanKind::Internal);
-        let logged = self.consensus.log_decisions(vec![Decision { bases, edits }]).await;
+        let logged = self.submit(Decision { bases, edits }).await;
         trace::end(span, &logged);
-        if logged.as_deref() == Ok(&[Verdict::Outdated]) {
-            return Ok(Verdict::Outdated);
+        if logged != Ok(Verdict::Outdated) {
+            trace::end(root, &logged);
         }
-        trace::end(root, &logged);
-        logged.map(|_| Verdict::Applied)
+        logged
+    }
+
+    /// Logs records that depend on nothing.
+    pub(crate) async fn log_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
+        for edits in edits.chunks(RECORDS_AT_ONCE) {
+            self.check_writable()?;
+            self.submit(Decision::unconditional(edits.to_vec())).await?;
+            self.consensus.wait_for_sync().await?;
+        }
+        Ok(())
+    }
+
+    /// A consensus that has no records is no error: the pins alone then say what is followed, or replaced.
+    async fn submit(&self, mut decision: Decision) -> Result<Verdict, ConsensusError> {
+        let verdict = |all: Vec<Verdict>| all.first().copied().unwrap_or(Verdict::Applied);
+        if decision.edits.iter().any(|edit| edit.cid().is_none()) {
+            match self.consensus.log_decisions(vec![decision.clone()]).await {
+                Err(ConsensusError::Unsupported(_) | ConsensusError::NoRecordsYet) => {
+                    decision.edits.retain(|edit| edit.cid().is_some());
+                }
+                logged => return logged.map(verdict),
+            }
+        }
+        if decision.edits.is_empty() {
+            return Ok(Verdict::Applied);
+        }
+        self.consensus.log_decisions(vec![decision]).await.map(verdict)
     }
 }

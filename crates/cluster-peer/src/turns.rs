@@ -1,15 +1,15 @@
-//! Lets the changes of one CID at this peer take turns. Otherwise all but one of them would be outdated each time, and
+//! Lets the changes of one CID, or one followed name, at this peer take turns. Otherwise all but one of them would be outdated each time, and
 //! a thousand clients would need half a million attempts.
 
+use cluster_component::component::Subject;
 use cluster_component::errors::ConsensusError;
-use cluster_types::Cid;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A queue for each CID that has callers.
+/// A queue for each subject that has callers.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<HashMap<Cid, Queue>>);
+pub(crate) struct Turns(Mutex<HashMap<Subject, Queue>>);
 
 #[derive(Default)]
 struct Queue {
@@ -38,26 +38,25 @@ impl Turn<'_> {
 /// A caller in a queue, until it is dropped.
 struct Place<'a> {
     turns: &'a Turns,
-    cid: Cid,
+    subject: Subject,
 }
 
 impl Turns {
-    /// Takes the turn for each of these CIDs. All callers do so in the same order, so no two wait for each other.
-    pub(crate) async fn take_all(&self, cids: &[Cid]) -> Result<Vec<Turn<'_>>, ConsensusError> {
-        let mut cids = cids.to_vec();
-        cids.sort_unstable();
-        cids.dedup();
-        let mut turns = Vec::with_capacity(cids.len());
-        for cid in cids {
-            turns.push(self.take(cid).await?);
+    /// Takes the turn for each of these. All callers do so in the same order, also over several calls, so no two wait for each other.
+    pub(crate) async fn take_all(&self, mut subjects: Vec<Subject>) -> Result<Vec<Turn<'_>>, ConsensusError> {
+        subjects.sort_unstable();
+        subjects.dedup();
+        let mut turns = Vec::with_capacity(subjects.len());
+        for subject in subjects {
+            turns.push(self.take(subject).await?);
         }
         Ok(turns)
     }
 
-    /// Waits for the callers that came earlier for this CID. Fails if one of them has [failed](Turn::fail) meanwhile.
-    async fn take(&self, cid: Cid) -> Result<Turn<'_>, ConsensusError> {
-        self.0.lock().entry(cid).or_default().callers += 1;
-        let place = Place { turns: self, cid };
+    /// Waits for the callers that came earlier. Fails if one of them has [failed](Turn::fail) meanwhile.
+    async fn take(&self, subject: Subject) -> Result<Turn<'_>, ConsensusError> {
+        self.0.lock().entry(subject.clone()).or_default().callers += 1;
+        let place = Place { turns: self, subject };
         let (turn, number) = place.with_queue(|queue| {
             queue.arrivals += 1;
             (Arc::clone(&queue.turn), queue.arrivals)
@@ -72,17 +71,17 @@ impl Turns {
 
 impl Place<'_> {
     fn with_queue<T>(&self, work: impl FnOnce(&mut Queue) -> T) -> T {
-        work(self.turns.0.lock().get_mut(&self.cid).expect("a queue stays while it has callers"))
+        work(self.turns.0.lock().get_mut(&self.subject).expect("a queue stays while it has callers"))
     }
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         let mut queues = self.turns.0.lock();
-        let queue = queues.get_mut(&self.cid).expect("a queue stays while it has callers");
+        let queue = queues.get_mut(&self.subject).expect("a queue stays while it has callers");
         queue.callers -= 1;
         if queue.callers == 0 {
-            queues.remove(&self.cid);
+            queues.remove(&self.subject);
         }
     }
 }
@@ -90,8 +89,11 @@ impl Drop for Place<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_testkit::contract::cid;
     use futures::FutureExt;
+
+    fn cid(number: u64) -> Subject {
+        Subject::Cid(cluster_testkit::contract::cid(number))
+    }
 
     #[tokio::test]
     async fn only_callers_for_the_same_cid_wait_and_none_leaves_a_queue_behind() {

@@ -7,7 +7,7 @@
 //! for this. It never sends two groups at once: they could arrive in the wrong order, and the one with the lower number
 //! would then be taken for a duplicate, and ignored.
 
-use crate::judge::{Judge, Proposed, write_bases};
+use crate::judge::{Judge, Proposed};
 use crate::machine::Machine;
 use crate::runtime::{Instant, in_time, sleep, spawn};
 use crate::types::{Change, Engine, Group, LogId, Member, Proposal};
@@ -300,8 +300,8 @@ impl Proposer {
 
     async fn forward(&self, leader: Member, proposed: &Proposed) -> Result<Judged, Failed> {
         let Group { from, number, changes } = proposed.group.clone();
-        let bases = proposed.bases.iter().map(|bases| write_bases(bases)).collect();
-        let message = Message::Propose { from, number, changes, bases, cluster: self.machine.cluster() };
+        let (bases, record_bases) = proposed.written_bases();
+        let message = Message::Propose { from, number, changes, bases, record_bases, cluster: self.machine.cluster() };
         // Order: an answer goes before a change of leader.
         let answer = tokio::select! {
             biased;

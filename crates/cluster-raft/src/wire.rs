@@ -94,6 +94,9 @@ pub(crate) enum Message {
         /// For each change, its [bases](crate::judge::write_bases). Earlier versions ignore them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         bases: Vec<Bytes>,
+        /// The same for records, if any change has such bases. Versions that judge only CIDs ignore them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        record_bases: Vec<Bytes>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cluster: Option<ClusterId>,
     },
@@ -272,6 +275,7 @@ mod tests {
                     number,
                     changes,
                     bases: Vec::from_iter(cluster.map(|_| Bytes::new())),
+                    record_bases: Vec::from_iter(cluster.map(|_| Bytes::new())),
                     cluster,
                 },
             ]

@@ -1,9 +1,10 @@
-//! Edits that take effect only if their CIDs are still as they were when they were decided. A peer reads the requests for a
+//! Edits that take effect only if their CIDs and records are still as they were when they were decided. A peer reads the requests for a
 //! CID, decides, and writes later; without this check, it would undo what was written in between.
 
 use super::{Consensus, StateRead};
 use crate::errors::{ConsensusError, StateError};
 use crate::tasks::blocking;
+use cluster_types::account::Records;
 use cluster_types::copies::PinVersion;
 use cluster_types::{Cid, Edit, Owner, Requests};
 use sha2::{Digest, Sha256};
@@ -14,7 +15,7 @@ use std::collections::HashSet;
 pub struct Decision {
     /// The edits take effect only if all of them are current.
     pub bases: Vec<Basis>,
-    /// With bases, they are of those CIDs. They take effect together.
+    /// With bases, they are of those CIDs and records. They take effect together.
     pub edits: Vec<Edit>,
 }
 
@@ -26,22 +27,62 @@ impl Decision {
     }
 }
 
-/// The state of a CID.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What a decision can depend on.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Subject {
+    /// The requests for this CID.
+    Cid(Cid),
+    /// The records whose keys begin with this prefix.
+    Records(String),
+}
+
+/// The state of a [`Subject`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Basis {
-    /// The CID.
-    pub cid: Cid,
-    /// The beginning of the SHA-256 of [`Requests::to_proto`]; zeros without requests. Raft sends it to the leader, so
-    /// all versions must compute the same.
+    /// What was read.
+    pub subject: Subject,
+    /// The beginning of a SHA-256. Raft sends it to the leader, so all versions must compute the same.
     pub digest: [u8; 16],
 }
 
 impl Basis {
-    /// The state of a CID with these requests.
+    /// The state of a CID with these requests: the hash of [`Requests::to_proto`], or zeros without requests.
     #[must_use]
     pub fn of(cid: Cid, requests: &Requests) -> Self {
         let digest = requests.to_proto().and_then(|stored| Sha256::digest(stored).first_chunk().copied());
-        Self { cid, digest: digest.unwrap_or_default() }
+        Self { subject: Subject::Cid(cid), digest: digest.unwrap_or_default() }
+    }
+
+    /// The state of a prefix with these records: the hash of each key and value, after its length.
+    #[must_use]
+    pub fn of_records(prefix: &str, records: &Records) -> Self {
+        let mut hash = Sha256::new();
+        for part in records.iter().flat_map(|(key, value)| [key.as_bytes(), value]) {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+        let digest = *hash.finalize().first_chunk().expect("SHA-256 has 32 bytes");
+        Self { subject: Subject::Records(prefix.to_owned()), digest }
+    }
+
+    /// Whether all of these still hold in a state.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub fn all_hold<S: StateRead + ?Sized>(bases: &[Self], state: &S) -> Result<bool, StateError> {
+        for basis in bases {
+            let current = match &basis.subject {
+                Subject::Cid(cid) => state.requests(cid).map(|requests| Self::of(*cid, &requests)),
+                Subject::Records(prefix) => state.records(prefix).map(|records| Self::of_records(prefix, &records)),
+            };
+            match current {
+                Ok(current) if current != *basis => return Ok(false),
+                // A damaged pin contradicts nothing. Only another member can have read it, and its change repairs or removes it.
+                Ok(_) | Err(StateError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -60,7 +101,7 @@ pub fn versions_of(state: &dyn StateRead, cids: &[Cid]) -> Vec<PinVersion> {
 pub enum Verdict {
     /// Its edits have taken effect.
     Applied,
-    /// One of its CIDs has changed, so none of them has. The caller can read it, and decide again.
+    /// One of its bases has changed, so none of them has. The caller can read it, and decide again.
     Outdated,
 }
 
@@ -84,10 +125,9 @@ impl<'a, S: StateRead + ?Sized> Draft<'a, S> {
     /// # Errors
     /// When the state cannot be read.
     pub fn add(&mut self, decision: Decision) -> Result<Verdict, StateError> {
-        for basis in decision.bases {
-            if !self.is_current(basis)? {
-                return Ok(Verdict::Outdated);
-            }
+        let bases = &decision.bases;
+        if bases.iter().any(|basis| self.changes(&basis.subject)) || !Basis::all_hold(bases, self.state)? {
+            return Ok(Verdict::Outdated);
         }
         self.changed.extend(decision.edits.iter().filter_map(Edit::cid));
         self.edits.extend(decision.edits);
@@ -100,13 +140,12 @@ impl<'a, S: StateRead + ?Sized> Draft<'a, S> {
         self.edits
     }
 
-    /// A damaged pin contradicts nothing. Only another member can have read it, and its change repairs or removes it.
-    fn is_current(&self, basis: Basis) -> Result<bool, StateError> {
-        match self.state.requests(&basis.cid) {
-            _ if self.changed.contains(&basis.cid) => Ok(false),
-            Ok(requests) => Ok(Basis::of(basis.cid, &requests) == basis),
-            Err(StateError::Damaged { .. }) => Ok(true),
-            Err(error) => Err(error),
+    fn changes(&self, subject: &Subject) -> bool {
+        match subject {
+            Subject::Cid(cid) => self.changed.contains(cid),
+            Subject::Records(prefix) => {
+                self.edits.iter().any(|edit| matches!(edit, Edit::Record(key, _) if key.starts_with(prefix)))
+            }
         }
     }
 }

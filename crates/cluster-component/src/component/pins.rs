@@ -36,6 +36,15 @@ pub trait Pins: Send + Sync + 'static {
     /// Sets the request of one owner, and returns it with the allocations of its CID. A tenant always sets their own.
     async fn request(&self, owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError>;
 
+    /// Sets the requests of an exported pin, for a [verbatim](Purpose::is_verbatim) purpose. The main component does that in
+    /// one change; the default, which is enough for the one request of a tenant, sets them one by one.
+    async fn import(&self, requests: Requests, purpose: Purpose) -> Result<(), ClusterError> {
+        for (owner, request) in requests.by_owner {
+            self.request(owner, request, purpose).await?;
+        }
+        Ok(())
+    }
+
     /// Removes a pin, and returns it. A part of sharded content can be removed only if nothing uses it.
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError>;
 

@@ -293,6 +293,8 @@ rpc_table! {
         Closed stream Pins (()) -> PinOf = for pins |_c, ()| pins.pins();
         /// Sets the request of one owner.
         Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = for pins |_c, (owner, pin, purpose)| pins.request(owner, pin, purpose);
+        /// Sets the requests of an exported pin.
+        Closed unary Import ((RequestsOf, Purpose)) -> () = for pins |_c, (requests, purpose)| pins.import(requests, purpose);
         /// Removes the requests of some owners.
         Closed unary Withdraw ((CidOf, ChooseOwners)) -> () = for pins |_c, (cid, choose)| pins.withdraw(cid, choose);
         /// The requests for a CID.

@@ -1,12 +1,12 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
-use super::following::Version;
 use super::labels;
 use super::terms::Terms;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A version that nobody has fetched is given up when it has this many successors.
@@ -151,6 +151,22 @@ pub fn version(requests: &Requests, path: &str) -> Option<(Pin, Followed)> {
     Some((requests.of(owner)?, followed))
 }
 
+/// The versions of a name among these CIDs, the latest first.
+#[must_use]
+pub fn versions<'a>(all: impl IntoIterator<Item = &'a Requests>, path: &str) -> Vec<(Pin, Followed)> {
+    let mut versions = Vec::from_iter(all.into_iter().filter_map(|requests| version(requests, path)));
+    // Of two versions that were made at once, a client's is the later one: it has the new options. A lookup's is an update.
+    versions
+        .sort_by_key(|(pin, followed)| Reverse((followed.version, pin.options.pin_update.is_none(), pin.timestamp)));
+    versions
+}
+
+/// The names of which a CID is a version.
+#[must_use]
+pub fn names(requests: &Requests) -> BTreeSet<&str> {
+    requests.by_owner.values().flat_map(|request| Followed::all(&request.options)).map(|(path, _)| path).collect()
+}
+
 /// Gives each name in the shared request a request of its own. Peers that know no requests keep names there.
 pub fn separate(requests: &mut Requests) {
     let Some(shared) = requests.by_owner.remove(&Owner::SHARED) else { return };
@@ -224,12 +240,9 @@ pub fn released(mut pin: Pin, path: &str) -> Option<Pin> {
     Some(pin)
 }
 
-/// Removes a version of a name from the requests for its CID, unless that has become another version. A request that
-/// also stands for something else only loses its entry for this name.
-pub fn release(requests: &mut Requests, path: &str, goes: Version) {
-    if version(requests, path).is_none_or(|(pin, followed)| Version::of(&pin, &followed) != goes) {
-        return;
-    }
+/// Removes a version of a name from the requests for its CID. A request that also stands for something else only loses its
+/// entry for this name.
+pub fn release(requests: &mut Requests, path: &str) {
     let rest = |(owner, pin): (Owner, Pin)| match Followed::of(&pin.options, path) {
         Some(_) => Some((owner, released(pin, path)?)),
         None => Some((owner, pin)),

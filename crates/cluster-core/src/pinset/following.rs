@@ -10,15 +10,17 @@
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
 //! follow/HASH/plain              a client has also pinned the path without following it
-//! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
+//! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
+//! follow/HASH/adopted            the same for a start without records. It counts only if its number is higher
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
-//! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
-//! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that the name had.
-//!                                It is written before the version
-//! follow/HASH/made/VERSION/start the peer at which a client has asked for this version, whose time can still move, and then
-//!                                its terms
+//! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
+//! follow/HASH/made/VERSION/start the same for a version that a client has asked for
+//! follow/HASH/imported/CID       an import has brought this version
 //! ```
+//!
+//! A peer writes records and versions in one change, which depends on all of them. Each new version has a record, so a
+//! change that has missed one is decided again.
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
 //! records and pins arrive separately, so a stop can come before the `on` that it ends. Records of different
@@ -41,6 +43,8 @@ use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
 const ORIGINS_MAX: usize = 16;
 
 const CAUSE: &str = "cause/";
+const IMPORTED: &str = "imported/";
+const WORD_NUMBER: &str = "version=";
 const LABELS: &str = "labels";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
@@ -64,20 +68,42 @@ impl Version {
 }
 
 /// The records of one name.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Following {
     prefix: String,
     records: Records,
 }
 
 impl Following {
-    /// Reads the records of a name, with a function that returns those with a prefix.
-    ///
-    /// # Errors
-    /// Those of the function.
-    pub fn read<E>(path: &str, records: impl FnOnce(&str) -> Result<Records, E>) -> Result<Self, E> {
-        let prefix = format!("follow/{}/", data_encoding::HEXLOWER.encode(&short_hash(&[path.as_bytes()])));
-        Ok(Self { records: records(&prefix)?, prefix })
+    /// What the keys of a name begin with.
+    #[must_use]
+    pub fn prefix(path: &str) -> String {
+        format!("follow/{}/", data_encoding::HEXLOWER.encode(&short_hash(&[path.as_bytes()])))
+    }
+
+    /// Takes the records with the [prefix](Self::prefix) of a name.
+    #[must_use]
+    pub fn new(path: &str, records: Records) -> Self {
+        Self { prefix: Self::prefix(path), records }
+    }
+
+    /// Applies edits of these records.
+    pub fn apply(&mut self, edits: &[Edit]) {
+        for edit in edits {
+            match edit {
+                Edit::Record(key, Some(value)) => drop(self.records.insert(key.clone(), value.clone())),
+                Edit::Record(key, None) => drop(self.records.remove(key)),
+                _ => {}
+            }
+        }
+    }
+
+    /// The CIDs of the versions that have records.
+    pub fn cids(&self) -> impl Iterator<Item = Cid> {
+        self.records.keys().filter_map(|key| {
+            let key = key.strip_prefix(&self.prefix)?;
+            key.strip_prefix(IMPORTED).or_else(|| key.strip_prefix("made/")?.split('/').nth(1))?.parse().ok()
+        })
     }
 
     /// Whether no client has followed or stopped the name in this cluster: it comes from a backup, an import or an
@@ -133,17 +159,23 @@ impl Following {
         self.keys_of(version.cid, version.number, version.by).next().is_some()
     }
 
-    /// Whether a client of this cluster has asked for this version.
-    #[must_use]
-    pub fn was_asked(&self, version: Version) -> bool {
-        self.is_own(version) && !self.was_made(version)
-    }
-
     /// The terms of the name, if it has any yet.
     #[must_use]
     pub fn terms(&self) -> Option<Terms> {
-        let asked = self.below("terms").filter_map(|(_, terms)| Terms::parse(terms)).reduce(Terms::and);
-        asked.or_else(|| Terms::parse(self.records.get(&self.key("adopted"))?))
+        self.numbered_terms().map(|(terms, _)| terms)
+    }
+
+    /// Also returns the number of the last start that they are from.
+    fn numbered_terms(&self) -> Option<(Terms, u64)> {
+        let parse = |record: &[u8], unnumbered| {
+            let number =
+                str::from_utf8(record).ok()?.split(' ').find_map(|word| word.strip_prefix(WORD_NUMBER)?.parse().ok());
+            Some((Terms::parse(record)?, number.unwrap_or(unnumbered)))
+        };
+        let both = |one: (Terms, u64), other: (Terms, u64)| (one.0.and(other.0), one.1.max(other.1));
+        let asked = self.below("terms").filter_map(|(_, record)| parse(record, u64::MAX)).reduce(both);
+        let adopted = self.records.get(&self.key("adopted")).and_then(|record| parse(record, 0));
+        asked.into_iter().chain(adopted.filter(|adopted| asked.is_none_or(|asked| adopted.1 > asked.1))).reduce(both)
     }
 
     /// The edits by which a client sets the terms, with this version. `writer` is its peer, unless the consensus orders the
@@ -153,8 +185,7 @@ impl Following {
         let own = self.key(&writer.map_or("terms".into(), |peer| format!("terms/{peer}")));
         let seen = self.below("terms").map(|(key, _)| key.clone()).filter(|key| *key != own);
         let removed = Vec::from_iter(seen.chain([self.key("adopted")]).map(|key| Edit::Record(key, None)));
-        [vec![Edit::Record(own, Some(terms.text().into())), given(self.start_of(version), version, terms)], removed]
-            .concat()
+        [vec![numbered(own, terms, version.number), given(self.start_of(version), version, terms)], removed].concat()
     }
 
     /// The edits by which a client sets the labels of this [start](labels::of_start), as it [sets the terms](Self::set_terms).
@@ -174,7 +205,7 @@ impl Following {
     }
 
     /// The labels of the last start, which the `latest` version can have missed. `None` if none are recorded, or if a later
-    /// start can have made that version: one that is still running, or one at an earlier build.
+    /// start can have made that version: one whose records have not arrived, or one at an earlier build.
     #[must_use]
     pub fn labels(&self, path: &str, (latest, entry): &(Pin, Followed)) -> Option<Pin> {
         let number = |start: &Pin| Followed::of(&start.options, path).map_or(0, |entry| entry.version);
@@ -185,10 +216,32 @@ impl Following {
         (number(&last) >= entry.version || self.was_made(Version::of(latest, entry))).then_some(last)
     }
 
-    /// The edits by which a peer gives terms to a name that has none. Those of a client always come first.
+    /// The edits that record the terms of a start which has left only its version: in another cluster, or at an earlier build.
+    /// A name without terms gets those of its latest version. After that they only rise, and only by a later start.
     #[must_use]
-    pub fn adopt(&self, terms: Terms) -> Vec<Edit> {
-        vec![Edit::Record(self.key("adopted"), Some(terms.text().into()))]
+    pub fn adopt(&self, path: &str, versions: &[(Pin, Followed)]) -> Vec<Edit> {
+        let given = |(pin, entry): &(Pin, Followed)| Terms::given_to(pin, path, entry);
+        // The version of a lookup is an update.
+        let start = versions.iter().find(|(pin, _)| pin.options.pin_update.is_none());
+        let number = start.map_or(0, |(_, entry)| entry.version);
+        // Another cluster counts by itself.
+        let is_new = |(pin, entry): &&(Pin, Followed)| {
+            !self.is_own(Version::of(pin, entry))
+                && versions.iter().all(|(other, its)| its.version >= number || other.timestamp <= pin.timestamp)
+        };
+        let adopted = match self.numbered_terms() {
+            _ if self.is_stopped() => None,
+            None => versions.first().map(given),
+            Some((_, known)) if number <= known => None,
+            Some((terms, _)) => start.filter(is_new).map(|start| terms.and(given(start))).filter(|new| *new != terms),
+        };
+        Vec::from_iter(adopted.map(|terms| numbered(self.key("adopted"), terms, number)))
+    }
+
+    /// The edits with which an import brings a version as it is.
+    #[must_use]
+    pub fn import(&self, cid: Cid) -> Vec<Edit> {
+        vec![Edit::Record(self.import_of(cid), Some(vec![1]))]
     }
 
     /// Whether this version was made while its peer knew other terms of the name.
@@ -197,14 +250,14 @@ impl Following {
         self.outdated(version, terms).next().is_some()
     }
 
-    /// The edits after these versions have got the terms. What a client changes in them later stays.
+    /// The edits with which these versions get the terms. What a client changes in them later stays.
     #[must_use]
     pub fn raised(&self, versions: &[Version], terms: Terms) -> Vec<Edit> {
         let edits = |&version: &Version| self.outdated(version, terms).map(move |key| given(key, version, terms));
         self.with_causes(versions.iter().flat_map(edits).collect())
     }
 
-    /// The edits by which a client follows the name, before it sets this version.
+    /// The edits by which a client follows the name, with this version.
     #[must_use]
     pub fn start(&self, version: Version) -> Vec<Edit> {
         // A start in the same second as the last one must not be taken for it.
@@ -227,14 +280,6 @@ impl Following {
         [written, removed].concat()
     }
 
-    /// Those edits of a [start](Self::start) that are written again after its version. A stop in between has removed them,
-    /// but not the version. One that has seen the version still ends them.
-    #[must_use]
-    pub fn repeated(&self, start: &[Edit]) -> Vec<Edit> {
-        let is_stopped = |key: &str| ["on/", CAUSE].iter().any(|name| key.starts_with(&self.key(name)));
-        start.iter().filter(|edit| matches!(edit, Edit::Record(key, Some(_)) if is_stopped(key))).cloned().collect()
-    }
-
     /// The edits by which a client stops it, at a peer that has these versions. The terms stay, for a restore.
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
@@ -245,7 +290,7 @@ impl Following {
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).chain(last).collect()
     }
 
-    /// The edits before a peer makes a version. They also remove its records for CIDs that no `current` version has.
+    /// The edits with which a peer makes a version. They also remove its records for CIDs that no `current` version has.
     #[must_use]
     pub fn make(&self, new: Version, terms: Terms, current: &[Version]) -> Vec<Edit> {
         let is_own = |made: &[u8]| new.by.is_some_and(|maker| made.starts_with(&maker.to_bytes()));
@@ -255,21 +300,22 @@ impl Following {
         self.with_causes(gone.chain([self.made(new, terms)]).collect())
     }
 
-    /// The edits after these versions were removed.
+    /// The edits with which these versions are removed. One that an import brings back must not count as late.
     #[must_use]
     pub fn forget(&self, removed: &[Version]) -> Vec<Edit> {
-        let is_its = |version: &Version, key: &str| key.ends_with("/start") || key == self.key_of(*version);
-        let keys = removed.iter().flat_map(|version| {
-            self.keys_of(version.cid, version.number, version.by).filter(move |key| is_its(version, key))
+        let imported =
+            removed.iter().map(|version| self.import_of(version.cid)).filter(|key| self.records.contains_key(key));
+        let made = removed.iter().flat_map(|version| {
+            let own = [self.key_of(*version), self.start_of(*version)];
+            own.into_iter().filter(|key| self.records.contains_key(key))
         });
-        keys.map(|key| Edit::Record(key.clone(), None)).collect()
+        made.chain(imported).map(|key| Edit::Record(key, None)).collect()
     }
 
-    /// The edits after a client or an expiry has removed a version. Its time can be that of another request for its CID.
+    /// The same, if a client or an expiry removes a version.
     #[must_use]
     pub fn forget_entry(&self, version: Version) -> Vec<Edit> {
-        let made = self.keys_of(version.cid, version.number, version.by);
-        made.map(|key| Edit::Record(key.clone(), None)).chain(self.note_removed(&[version])).collect()
+        [self.forget(&[version]), self.note_removed(&[version])].concat()
     }
 
     fn highest(&self, name: &str) -> u64 {
@@ -326,13 +372,17 @@ impl Following {
         })
     }
 
+    fn import_of(&self, cid: Cid) -> String {
+        self.key(&format!("{IMPORTED}{cid}"))
+    }
+
     fn start_of(&self, Version { cid, number, by, .. }: Version) -> String {
         format!("{}start", self.prefix_of(cid, number, by))
     }
 
     fn keys_of(&self, cid: Cid, number: u64, by: Option<PeerId>) -> impl Iterator<Item = &String> {
         let prefix = self.prefix_of(cid, number, by);
-        self.records.keys().filter(move |key| key.starts_with(&prefix))
+        self.records.range(prefix.clone()..).map(|(key, _)| key).take_while(move |key| key.starts_with(&prefix))
     }
 
     fn key_of(&self, Version { cid, number, by, made_secs }: Version) -> String {
@@ -347,6 +397,11 @@ impl Following {
     fn key(&self, rest: &str) -> String {
         format!("{}{rest}", self.prefix)
     }
+}
+
+/// The record of the terms of a start.
+fn numbered(key: String, terms: Terms, number: u64) -> Edit {
+    Edit::Record(key, Some(format!("{} {WORD_NUMBER}{number}", terms.text()).into()))
 }
 
 /// The record that names the maker of a version, and the terms that it has got.
@@ -393,7 +448,6 @@ impl Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::convert::Infallible;
 
     fn version(number: u64, made_secs: i64) -> Version {
         Version { cid: Cid(Default::default()), number, by: None, made_secs }
@@ -408,7 +462,7 @@ mod tests {
 
     /// Whether the name is stopped after these starts, and a stop that has not seen their records.
     fn is_stopped(started: &[Version], seen: &[Version]) -> bool {
-        let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        let mut following = Following::new("/ipns/name", Records::new());
         for version in started {
             let edits = following.start(*version);
             following.records.extend(edits.into_iter().filter_map(written));
@@ -420,7 +474,7 @@ mod tests {
 
     #[test]
     fn a_new_version_follows_a_removed_one_by_its_number_and_its_time() {
-        let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        let mut following = Following::new("/ipns/name", Records::new());
         for removed in [version(4, 700), version(2, 300)] {
             following.records.extend(following.forget_entry(removed).into_iter().filter_map(written));
         }
@@ -429,35 +483,25 @@ mod tests {
         assert_eq!((following.next_number(&[version(1, 200)]), time.unix_secs()), (5, 700));
     }
 
-    fn apply(following: &mut Following, edits: &[Edit]) {
-        for edit in edits {
-            match edit.clone() {
-                Edit::Record(key, Some(value)) => following.records.insert(key, value),
-                Edit::Record(key, None) => following.records.remove(&key),
-                other => panic!("{other:?} is no record"),
-            };
-        }
-    }
-
     #[test]
     fn a_stop_ends_late_versions_but_not_those_of_a_start_that_is_on_its_way() {
         let terms = Terms::of(&Pin::new(version(1, 0).cid, Default::default()), &Followed::default());
-        let mut maker = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        let mut maker = Following::new("/ipns/name", Records::new());
         let first_start = maker.start(version(1, 100));
-        apply(&mut maker, &first_start);
+        maker.apply(&first_start);
         let late = maker.make(version(2, 110), terms, &[]);
         let stop = maker.stop(&[version(1, 100)]);
-        apply(&mut maker, &stop);
+        maker.apply(&stop);
         let mut behind = maker.clone();
         let second_start = maker.start(version(3, 120));
-        apply(&mut maker, &second_start);
+        maker.apply(&second_start);
 
-        apply(&mut behind, &late);
+        behind.apply(&late);
         assert!(behind.is_stopped());
-        apply(&mut behind, &maker.make(version(4, 130), terms, &[]));
+        behind.apply(&maker.make(version(4, 130), terms, &[]));
         assert!(!behind.is_stopped());
         let stop = behind.stop(&[version(4, 130)]);
-        apply(&mut behind, &stop);
+        behind.apply(&stop);
         assert!(behind.is_stopped(), "a client can stop it, even if that start never arrives");
     }
 

@@ -100,6 +100,12 @@ pub fn outlive(request: &mut Pin, other: &Pin) {
     }
 }
 
+/// Whether a shared request [replaces](replace) others. The options of an update are not the client's choice, so they do not.
+#[must_use]
+pub fn replaces(pin: &Pin, purpose: Purpose) -> bool {
+    purpose == Purpose::Pin && pin.options.pin_update.is_none()
+}
+
 /// Removes the requests that pinning a CID again replaces. Its copies also apply to the owners that are `following`.
 pub fn replace(requests: &mut Requests, pin: &Pin, following: &[Owner]) {
     requests.by_owner.retain(|owner, _| !owner.is_replaceable());

@@ -88,7 +88,7 @@ impl MainCluster {
         if !self.config.follower_mode {
             let now = self.parts.clock.now().wall;
             let pairs = blocking(|| former::replacements(store))?.into_iter();
-            self.log_records(pairs.map(|(new, old)| replaced::record(new, old, now)).collect()).await?;
+            self.pin_log.log_records(pairs.map(|(new, old)| replaced::record(new, old, now)).collect()).await?;
         }
         let mut cids = blocking(|| former::page(store, List::Held, None))?;
         while let Some(last) = cids.last().copied() {

@@ -52,12 +52,16 @@ impl Pins for MainCluster {
         self.log_request(&owner, pin, purpose).await
     }
 
+    async fn import(&self, requests: Requests, purpose: Purpose) -> Result<(), ClusterError> {
+        self.log_import(requests, purpose).await
+    }
+
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         self.log_unpin(cid).await
     }
 
     async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError> {
-        self.pin_log.check(cid, |requests| self.decide_unpin(requests)).await
+        self.pin_log.check(cid, |requests| async move { self.decide_unpin(&requests).await }).await
     }
 
     async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError> {

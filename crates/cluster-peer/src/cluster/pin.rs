@@ -2,11 +2,12 @@
 //! result in the consensus.
 
 use super::MainCluster;
+use super::follow::{IfLast, Restoring, Source};
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::Caller;
-use cluster_core::pinset::requests::{repinned_root, to_update};
+use cluster_core::pinset::requests::{repinned_root, replaces, to_update};
 use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
@@ -69,14 +70,16 @@ impl MainCluster {
         let mut listed = Requests::shared(Pin { timestamp, ..pin });
         follow::separate(&mut listed);
         let of_versions = if purpose.is_verbatim() { purpose } else { Purpose::Verbatim };
-        for (owner, request) in listed.by_owner {
-            match owner.is_followed() {
-                true => self.log_request(&owner, request, of_versions).await?,
-                false => Box::pin(self.log_shared(Pin { timestamp: listed_at, ..request }, purpose)).await?,
-            };
+        let mut all = Vec::new();
+        for (owner, pin) in listed.by_owner {
+            if owner.is_followed() {
+                all.push(Restoring { owner, pin, purpose: of_versions });
+            } else {
+                self.note_replacement(&pin, purpose).await?;
+                all.push(Restoring { owner, pin: Pin { timestamp: listed_at, ..pin }, purpose });
+            }
         }
-        self.parts.consensus.wait_for_sync().await?;
-        self.pinned(&cid).await
+        self.log_restoring(cid, &all, Source::Outside).await?.1.pin().ok_or(ClusterError::NotPinned)
     }
 
     async fn decide_pin(&self, pin: Pin, purpose: Purpose, requests: Requests) -> Result<Change<Logged>, ClusterError> {
@@ -94,8 +97,7 @@ impl MainCluster {
         }
         let is_version = existing.iter().any(|pin| Followed::all(&pin.options).next().is_some());
         if purpose != Purpose::Pin || !requests.is_plain() || is_version {
-            // The options of an update are not the client's choice, so they replace no upload.
-            let replaces = purpose == Purpose::Pin && pin.options.pin_update.is_none();
+            let replaces = replaces(&pin, purpose);
             let change = Box::pin(self.decide_request(&Owner::SHARED, pin, purpose, replaces, requests)).await?;
             return Ok(change.map(Logged::Requests));
         }
@@ -209,22 +211,23 @@ impl MainCluster {
     pub(super) async fn log_unpin_if(&self, cid: Cid, check: Check) -> Result<Pin, ClusterError> {
         let decide = |requests: Requests| async move {
             requests.pin().as_ref().map_or(Ok(()), check)?;
-            self.decide_unpin(requests).await
+            let mut change = self.decide_unpin(&requests).await?;
+            self.end_versions(&mut change, &requests, &Requests::default(), IfLast::Stop).await?;
+            Ok(change)
         };
         let pin = self.pin_log.change(cid, decide).await?;
         if let Some(whole) = Whole::of(&pin) {
             Box::pin(self.finish_unpinned(whole)).await;
         }
-        Box::pin(self.stop_if_last(&pin)).await?;
         tracing::debug!(%cid, "unpinned");
         Ok(pin)
     }
 
-    pub(super) async fn decide_unpin(&self, requests: Requests) -> Result<Change<Pin>, ClusterError> {
+    pub(super) async fn decide_unpin(&self, requests: &Requests) -> Result<Change<Pin>, ClusterError> {
         let pin = requests.pin().ok_or(ClusterError::NotPinned)?;
         if let Err(refusal) = pinset::check_unpin(&pin) {
             self.parts.consensus.wait_for_sync().await?;
-            if !Box::pin(self.sharding.is_unused(&requests)).await? {
+            if !Box::pin(self.sharding.is_unused(requests)).await? {
                 return Err(invalid(refusal));
             }
             Box::pin(self.check_roots_have_copies()).await?;

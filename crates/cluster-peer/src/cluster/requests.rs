@@ -2,7 +2,7 @@
 //! rules are in `cluster_core::pinset::requests`.
 
 use super::MainCluster;
-use super::follow::Source;
+use super::follow::{IfLast, Restoring, Source};
 use super::pin::invalid;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
@@ -54,15 +54,25 @@ impl MainCluster {
             return Box::pin(self.log_shared(pin, purpose)).await;
         }
         if purpose.is_verbatim() {
-            let restoring = Box::pin(self.plan_restoring(owner, pin, purpose, Source::Outside)).await?;
-            let (owner, logged) = Box::pin(self.log_restoring(restoring)).await?;
-            return self.as_logged(&owner, logged).await;
+            let restoring = [Restoring { owner: owner.clone(), pin, purpose }];
+            let (owners, logged) =
+                Box::pin(self.log_restoring(restoring[0].pin.cid, &restoring, Source::Outside)).await?;
+            return self.as_logged(&owners[0], logged).await;
         }
-        let logged = match owner.is_followed() {
-            true => Box::pin(self.log_start(owner, pin, purpose)).await?,
-            false => self.set_request(owner, pin, purpose).await?,
-        };
-        self.as_logged(owner, logged).await
+        self.note_replacement(&pin, purpose).await?;
+        let decide = |before| self.decide_request(owner, pin.clone(), purpose, false, before);
+        self.as_logged(owner, self.noted(self.pin_log.change(pin.cid, decide).await?)).await
+    }
+
+    /// Sets the requests of an exported pin, in one change.
+    pub(super) async fn log_import(&self, mut imported: Requests, purpose: Purpose) -> Result<(), ClusterError> {
+        let Some(pin) = imported.pin() else { return Ok(()) };
+        if imported.is_plain() {
+            return self.log_request(&Owner::SHARED, pin, purpose).await.map(drop);
+        }
+        follow::separate(&mut imported);
+        let all = Vec::from_iter(imported.by_owner.into_iter().map(|(owner, pin)| Restoring { owner, pin, purpose }));
+        self.log_restoring(pin.cid, &all, Source::Outside).await.map(drop)
     }
 
     /// The request of an owner among those that were just logged.
@@ -76,17 +86,6 @@ impl MainCluster {
             }
         }
         Ok(request)
-    }
-
-    pub(super) async fn set_request(
-        &self,
-        owner: &Owner,
-        pin: Pin,
-        purpose: Purpose,
-    ) -> Result<Requests, ClusterError> {
-        self.note_replacement(&pin, purpose).await?;
-        let decide = |before| self.decide_request(owner, pin.clone(), purpose, false, before);
-        Ok(self.noted(self.pin_log.change(pin.cid, decide).await?))
     }
 
     /// Makes requests that were just logged known to the lists of their users, and to their followed names.
@@ -233,17 +232,25 @@ impl MainCluster {
                 let whole = Whole::of(&before.pin().ok_or(ClusterError::NotPinned)?);
                 // Requests for it as a whole get their blocks from the shards, which the sweep releases after that.
                 let ended = whole.filter(|_| after.by_owner.is_empty());
-                Ok(self.decide_rest(&before, after).await?.map(|()| (before, chosen, ended)))
+                Ok(self.decide_withdrawal(&before, after).await?.map(|()| (before, ended)))
             }
         };
-        let (before, chosen, ended) = self.pin_log.change(cid, decide).await?;
+        let (before, ended) = self.pin_log.change(cid, decide).await?;
         if let Some(whole) = ended {
             Box::pin(self.finish_unpinned(whole)).await;
         }
-        for removed in chosen.iter().filter_map(|owner| before.by_owner.get(owner)) {
-            Box::pin(self.forget_versions(removed)).await?;
-        }
         Ok(before)
+    }
+
+    /// As [`decide_rest`](Self::decide_rest), with the records of the names that lose a version.
+    pub(super) async fn decide_withdrawal(
+        &self,
+        before: &Requests,
+        after: Requests,
+    ) -> Result<Change<()>, ClusterError> {
+        let mut change = self.decide_rest(before, after.clone()).await?;
+        self.end_versions(&mut change, before, &after, IfLast::Leave).await?;
+        Ok(change)
     }
 
     /// The change that leaves only these requests, at no more peers than they need.

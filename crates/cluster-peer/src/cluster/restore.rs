@@ -3,7 +3,7 @@
 //! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before.
 
 use super::MainCluster;
-use super::follow::Source;
+use super::follow::{Restoring, Source};
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
 use cluster_core::feed::trash;
@@ -37,11 +37,11 @@ impl MainCluster {
     /// Sets `owner` to the one that gets the request.
     async fn restore_request(&self, owner: &mut Owner, pin: Pin, is_dry_run: bool) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;
-        let restoring = self.plan_restoring(owner, pin, Purpose::Missing, Source::Trash).await?;
-        owner.clone_from(&restoring.owner);
-        if !is_dry_run {
-            *owner = self.log_restoring(restoring).await?.0;
-        }
+        let request = Restoring { owner: owner.clone(), pin, purpose: Purpose::Missing };
+        *owner = match is_dry_run {
+            true => self.check_restoring(&request, Source::Trash).await?,
+            false => self.log_restoring(request.pin.cid, &[request], Source::Trash).await?.0.remove(0),
+        };
         Ok(())
     }
 

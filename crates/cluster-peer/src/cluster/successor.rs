@@ -28,14 +28,9 @@ impl MainCluster {
         let choose = &choose;
         let decide = |[of_old, of_new]: [Requests; 2]| async move {
             let successor = choose(&of_old, &of_new)?;
-            let ended: Vec<Pin> =
-                successor.ends.iter().filter(|_| old != new).filter_map(|owner| of_old.of(owner)).collect();
-            Ok(self.decide_replacement(old, successor, of_old, of_new).await?.map(|logged| (logged, ended)))
+            self.decide_replacement(old, successor, of_old, of_new).await
         };
-        let ((owner, logged), ended) = self.pin_log.change_all([old, new], decide).await?;
-        for request in &ended {
-            self.forget_versions(request).await?;
-        }
+        let (owner, logged) = self.pin_log.change_all([old, new], &[], decide).await?;
         self.as_logged(&owner, self.noted(logged)).await
     }
 
@@ -58,9 +53,10 @@ impl MainCluster {
             let after = self.with_request(&owner, pin, purpose, false, &rest).await?;
             return Ok(setting(&owner, &of_old, after)?.map(|(_, logged)| (owner, logged)));
         }
-        let removal = self.decide_rest(&of_old, rest).await?;
-        let request = self.decide_request(&owner, pin, purpose, false, of_new).await?;
-        Ok(request.and(removal).map(|logged| (owner, logged)))
+        let removal = self.decide_withdrawal(&of_old, rest).await?;
+        let mut request = self.decide_request(&owner, pin, purpose, false, of_new).await?;
+        request.add(removal);
+        Ok(request.map(|logged| (owner, logged)))
     }
 
     /// Call this before a request is set.
@@ -91,7 +87,7 @@ impl MainCluster {
         if let Some(other) = self.still_replaced(self.stored_pin(new).await?.as_ref()).await? {
             edits.push(replaced::record(new, other, now));
         }
-        self.log_records(edits).await
+        self.pin_log.log_records(edits).await
     }
 
     /// The version that a request names, while no peer has its new content. A repeated request keeps it, because exports
@@ -149,7 +145,7 @@ impl Worker for Ending {
         let unconfirmed = cluster.unconfirmed(&pins).await?;
         pins.retain(|pin| unconfirmed.contains(&pin.cid));
         // They are read again, because a pin can have been replaced meanwhile.
-        cluster.log_records(cluster.replacements()?.ended(&pins, cluster.parts.clock.now().wall)).await?;
+        cluster.pin_log.log_records(cluster.replacements()?.ended(&pins, cluster.parts.clock.now().wall)).await?;
         Ok(Step::Done)
     }
 

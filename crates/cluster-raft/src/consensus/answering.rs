@@ -4,7 +4,7 @@ use super::asking::{change_members, read_index_here};
 use super::{RaftConsensus, Running};
 use crate::founding;
 use crate::identity::ClusterId;
-use crate::judge::{Proposed, read_bases};
+use crate::judge::Proposed;
 use crate::members::MemberChange;
 use crate::proposer::{Order, leader};
 use crate::runtime::Instant;
@@ -81,16 +81,15 @@ impl RaftConsensus {
                     running.engine.install_full_snapshot(vote, openraft::Snapshot { meta, snapshot: file }).await,
                 )
             }
-            Message::Propose { from, number, changes, bases, cluster } => {
+            Message::Propose { from, number, changes, bases, record_bases, cluster } => {
                 // Either this peer has just been elected and has not applied the identity yet, or it has lost its data
                 // and founded another cluster, which has none yet. There the changes would be lost.
                 if cluster.is_some() && cluster != running.machine.cluster() {
                     return Ok(Answer::NotLeader(None));
                 }
-                let Some(bases) = bases.iter().map(|bases| read_bases(bases)).collect() else {
+                let Some(group) = Proposed::read(Group { from, number, changes }, &bases, &record_bases) else {
                     return Ok(refused(&"the basis of a change is invalid"));
                 };
-                let group = Proposed { group: Group { from, number, changes }, bases };
                 let (answer, answered) = oneshot::channel();
                 match running.orders.try_send(Order::Forwarded(group, answer)) {
                     Ok(()) => answered.await.unwrap_or(Answer::NotLeader(None)),

@@ -46,10 +46,8 @@ impl RaftConsensus {
             if bases.is_empty() {
                 return self.propose_edits(running, edits).await.map(|()| Verdict::Applied);
             }
-            for basis in bases.iter().filter(|_| judges_here) {
-                if Basis::of(basis.cid, &blocking(|| self.parts.state.requests(&basis.cid))?) != *basis {
-                    return Ok(Verdict::Outdated);
-                }
+            if judges_here && !blocking(|| Basis::all_hold(&bases, &*self.parts.state))? {
+                return Ok(Verdict::Outdated);
             }
             let mut changes = self.as_changes(running, edits).await?.into_iter();
             let first = changes.next().ok_or_else(|| ConsensusError::Unsupported("a decision needs edits".into()))?;

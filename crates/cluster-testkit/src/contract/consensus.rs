@@ -70,6 +70,25 @@ pub async fn run_edits(consensus: &dyn Consensus) {
     let too_large = Edit::Record("a/3".into(), Some(vec![0; RECORD_BYTES_MAX + 1]));
     consensus.log_edits([&steps[1][..], &[too_large]].concat()).await.expect_err("a record is too large");
     check_edited(&*consensus.state(), &steps);
+    decisions_can_depend_on_records(consensus).await;
+}
+
+async fn decisions_can_depend_on_records(consensus: &dyn Consensus) {
+    let records = || consensus.state().records("decided/").expect("read");
+    let empty = Basis::of_records("decided/", &records());
+    let record = |item: u64, value| Edit::Record(format!("decided/{item}"), value);
+    let first = |item| Decision {
+        bases: vec![empty.clone()],
+        edits: vec![record(item, Some(vec![1])), Edit::Request(Owner::SHARED, pin(item, "first"))],
+    };
+
+    assert_eq!(consensus.log_decisions(vec![first(8), first(9)]).await, Ok(vec![Verdict::Applied, Verdict::Outdated]));
+    assert_eq!(consensus.log_decisions(vec![first(9)]).await, Ok(vec![Verdict::Outdated]));
+
+    consensus.wait_for_sync().await.expect("in sync");
+    assert_eq!(records(), [("decided/8".into(), vec![1])].into());
+    assert_eq!([8, 9].map(|item| consensus.state().contains(&cid(item))), [Ok(true), Ok(false)]);
+    consensus.log_edits(vec![record(8, None), Edit::Unpin(cid(8))]).await.expect("removed");
 }
 
 /// Runs the part of the suite for decisions. It leaves the pinset as it was.
@@ -84,15 +103,15 @@ pub async fn run_decisions(consensus: &dyn Consensus) {
     let unpinning = |basis| Decision { bases: vec![basis], edits: vec![Edit::Unpin(cid(9))] };
     let unpinned = present();
 
-    let verdicts = consensus.log_decisions(vec![naming(unpinned, "first"), naming(unpinned, "second")]).await;
+    let verdicts = consensus.log_decisions(vec![naming(unpinned.clone(), "first"), naming(unpinned, "second")]).await;
     assert_eq!((verdicts, name()), (Ok(vec![Verdict::Applied, Verdict::Outdated]), Some("first".into())));
 
     let first = present();
     consensus.log_pin(pin(9, "renewed")).await.expect("pinned");
-    let verdicts = consensus.log_decisions(vec![unpinning(first)]).await;
+    let verdicts = consensus.log_decisions(vec![unpinning(first.clone())]).await;
     assert_eq!((verdicts, name()), (Ok(vec![Verdict::Outdated]), Some("renewed".into())));
 
-    let verdicts = consensus.log_decisions(vec![naming(first, "late"), unpinning(present())]).await;
+    let verdicts = consensus.log_decisions(vec![naming(first.clone(), "late"), unpinning(present())]).await;
     assert_eq!((verdicts, name()), (Ok(vec![Verdict::Outdated, Verdict::Applied]), None));
 
     let pinned = || [8, 9].map(|item| consensus.state().contains(&cid(item)).expect("read"));

@@ -172,10 +172,11 @@ pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>, purpose: Purpose)
 
 /// Sets the requests of an exported pin. They keep their times, and so their IDs.
 async fn restore(rpc: &Rpc, pin: &Pin, requests: Requests, purpose: Purpose) -> Result<(), String> {
-    for (owner, mut request) in requests.by_owner {
+    let placed_as_listed = |(owner, mut request): (Owner, Pin)| {
         request.options.user_allocations.clone_from(&pin.options.user_allocations);
-        let request = Pin { timestamp: request.timestamp, ..Pin::new(pin.cid, request.options) };
-        rpc.call::<Cluster::Request>(Target::Local, (owner, request, purpose)).await.map_err(|error| error.message)?;
-    }
-    Ok(())
+        (owner, Pin { timestamp: request.timestamp, ..Pin::new(pin.cid, request.options) })
+    };
+    let by_owner = requests.by_owner.into_iter().map(placed_as_listed).collect();
+    let requests = Requests { by_owner, allocations: Vec::new() };
+    rpc.call::<Cluster::Import>(Target::Local, (requests, purpose)).await.map_err(|error| error.message)
 }

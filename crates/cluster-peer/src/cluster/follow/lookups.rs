@@ -1,6 +1,6 @@
 //! Looks followed names up: pins the content that a name resolves to now. `retention` then unpins earlier versions.
 
-use super::identities;
+use super::name::Name;
 use crate::cluster::MainCluster;
 use crate::pinlog::Change;
 use async_trait::async_trait;
@@ -10,11 +10,10 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
-use cluster_core::pinset::following::{Following, Version};
-use cluster_core::pinset::terms::Terms;
+use cluster_core::pinset::following::Version;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -39,7 +38,7 @@ impl MainCluster {
         let mut named = BTreeSet::new();
         for path in self.followed.paths() {
             // The lookup of a name reports that it cannot be read.
-            named.extend(self.followed.versions(&path).unwrap_or_default().first().and_then(|(_, latest)| latest.by));
+            named.extend(self.read_name(&path).ok().and_then(|name| name.versions.first()?.1.by));
         }
         let members = self.roster.facts_of_present().await?.members;
         let is_unable = async |by: PeerId| {
@@ -50,7 +49,8 @@ impl MainCluster {
     }
 
     async fn follow(&self, path: &str, unable: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
-        let Some((_, latest)) = self.followed.versions(path)?.into_iter().next() else { return Ok(()) };
+        let name = self.read_name(path)?;
+        let Some((pin, latest)) = name.versions.first() else { return Ok(()) };
         let present = self.roster.present().await?;
         // Peers can get different answers while a change spreads. So only one of them looks, as long as it can.
         let looks = |by: PeerId| by != self.parts.rpc.me() && present.contains(&by) && self.roster.is_voter(&by);
@@ -58,8 +58,8 @@ impl MainCluster {
         if self.parts.consensus.is_catching_up() {
             return Ok(());
         }
-        if self.following(path)?.is_stopped() {
-            let has_others = self.remove_late(path).await?;
+        if name.following.is_stopped() {
+            let has_others = self.remove_late(&name).await?;
             return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
         }
         if is_left_to_other {
@@ -67,116 +67,114 @@ impl MainCluster {
         }
         let resolved = self.parts.connector.resolve(path).await;
         self.raise_late(path).await?;
-        if let Ok(cid) = resolved {
-            self.pin_version(path, cid).await?;
+        if let Ok(cid) = resolved
+            && !follow::is_latest(cid, &name.versions, self.parts.clock.now().wall)
+        {
+            self.pin_version(path, cid, Version::of(pin, latest)).await?;
         }
-        if self.following(path)?.is_stopped() {
-            return self.remove_late(path).await.map(drop);
-        }
+        self.relabel_late(path).await?;
         self.remove_superseded(path, resolved?).await
     }
 
-    /// The terms of a name. One that comes from an export, a backup or an earlier build gets those of its `latest` version.
-    async fn terms(
-        &self,
-        path: &str,
-        following: &Following,
-        (latest, followed): &(Pin, Followed),
-    ) -> Result<Terms, ClusterError> {
-        if let Some(terms) = following.terms() {
-            return Ok(terms);
-        }
-        let terms = Terms::given_to(latest, path, followed);
-        self.log_records(following.adopt(terms)).await.map(|()| terms)
+    /// Gives the terms of a name to the versions that peers have made before they knew them.
+    pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
+        let decide = async |mut name: Name, []: [Requests; 0]| {
+            let terms = name.adopt_terms().filter(|_| !name.following.is_stopped());
+            let Some((terms, (_, latest))) = terms.zip(name.versions.first()) else { return Ok(Change::none(true)) };
+            let mut late = name.identities();
+            // An import can have replaced the entry from which a new cluster would take the terms.
+            let replaced = Some(late[0]).filter(|version| latest.keep < terms.keep && !name.following.is_own(*version));
+            late.retain(|version| name.following.has_other_terms(*version, terms) || replaced == Some(*version));
+            let is_done = self.raise_versions(&mut name, &late, terms, None).await?;
+            Ok(name.decided(is_done))
+        };
+        while !self.change_name(path, [], decide).await? {}
+        Ok(())
     }
 
-    /// Gives the terms and the labels of a name to the versions that peers have made before they knew them.
-    pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
-        let versions = self.followed.versions(path)?;
-        let following = self.following(path)?;
-        let Some(latest) = versions.first().filter(|_| !following.is_stopped()) else { return Ok(()) };
-        let terms = self.terms(path, &following, latest).await?;
-        let mut late = identities(&versions);
-        // An import can have replaced the entry from which a new cluster would take the terms.
-        let replaced = Some(late[0]).filter(|version| latest.1.keep < terms.keep && !following.is_own(*version));
-        late.retain(|version| following.has_other_terms(*version, terms) || replaced == Some(*version));
-        self.raise_versions(path, &late, terms, None).await?;
-        let Some(start) = following.labels(path, latest) else { return Ok(()) };
-        for (pin, entry) in &versions {
-            if labels::has_missed(pin, &start, path) && following.is_own(Version::of(pin, entry)) {
-                self.relabel(path, pin, &start).await?;
-            }
+    /// The same for its labels. That can wait until no member can have removed the version, which it would bring back.
+    async fn relabel_late(&self, path: &str) -> Result<(), ClusterError> {
+        let late = Vec::from_iter(relabelled(&self.read_name(path)?).into_iter().map(|pin| pin.cid));
+        if late.is_empty() {
+            return Ok(());
+        }
+        for cid in self.planner.unanimous(&late).await? {
+            let decide = async |mut name: Name, [before]: [Requests; 1]| {
+                if let Some(pin) = relabelled(&name).into_iter().find(|pin| pin.cid == cid) {
+                    name.change
+                        .add(self.decide_request(&Owner::followed(path), pin, Purpose::Verbatim, false, before).await?);
+                }
+                Ok(name.change)
+            };
+            self.change_name(path, [cid], decide).await?;
         }
         Ok(())
     }
 
-    /// Gives a version the labels of a start, unless it has changed since it was read.
-    async fn relabel(&self, path: &str, version: &Pin, start: &Pin) -> Result<(), ClusterError> {
-        let owner = Owner::followed(path);
-        let decide = async |before: Requests| {
-            let Some(mut pin) = before.of(&owner).filter(|pin| pin == version) else { return Ok(Change::none(())) };
-            labels::copy(&mut pin, start);
-            Ok(self.decide_request(&owner, pin, Purpose::Verbatim, false, before).await?.map(drop))
-        };
-        self.pin_log.change(version.cid, decide).await
-    }
-
-    async fn pin_version(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
-        let versions = self.followed.versions(path)?;
-        let is_latest = follow::is_latest(cid, &versions, self.parts.clock.now().wall);
-        let Some((latest, followed)) = versions.first().filter(|_| !is_latest) else { return Ok(()) };
-        let template = versions.iter().map(|(pin, _)| pin).find(|pin| follow::is_exclusive(pin)).unwrap_or(latest);
-        if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
-            return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
-        }
-        let (next, made) = self.version_after(path, &versions, followed.keep)?;
-        let mut pin = follow::next_version(template, cid, path, next, made);
-        let following = self.following(path)?;
-        match following.labels(path, &versions[0]) {
-            Some(start) => labels::copy(&mut pin, &start),
-            // Its maker writes no records, so these can be outdated.
-            None if !following.is_own(Version::of(latest, followed)) => {
-                self.log_records(following.forget_labels()).await?
+    /// Pins the answer of a lookup that began when `latest` was the latest version.
+    async fn pin_version(&self, path: &str, cid: Cid, latest: Version) -> Result<(), ClusterError> {
+        let decide = async |mut name: Name, [before]: [Requests; 1]| {
+            let known = name.identities();
+            // A version that was made meanwhile can come from a later answer. The next lookup starts from there.
+            let is_due = known.first() == Some(&latest) && !name.following.is_stopped();
+            let Some(terms) = name.adopt_terms().filter(|_| is_due) else { return Ok(Change::none(None)) };
+            if before.pin().is_some_and(|existing| existing.kind != PinType::Data) {
+                return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
             }
-            None => {}
-        }
-        if let Some((earlier, _)) = versions.iter().find(|(it, _)| it.cid == cid && follow::is_exclusive(it)) {
-            pin = follow::rolled_back(earlier, &pin);
-        }
-        let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
-        terms.raise(&mut pin, path);
-        let version = Version::of(&pin, &next);
-        self.log_records(self.following(path)?.make(version, terms, &identities(&versions))).await?;
-        let owner = Owner::followed(path);
-        let is_as_read = |cid: Cid, requests: &Requests| {
-            follow::version(requests, path).as_ref() == versions.iter().find(|(pin, _)| pin.cid == cid)
+            let (next, made) = self.next_entry(&name, name.versions[0].1.keep);
+            let mut pin = next_version(&mut name, cid, next, made);
+            terms.raise(&mut pin, path);
+            name.record(name.following.make(Version::of(&pin, &next), terms, &known));
+            let request = self.decide_request(&Owner::followed(path), pin, Purpose::Verbatim, false, before).await?;
+            let logged = name.change.add(request);
+            Ok(name.decided(Some((logged, next.version))))
         };
-        let decide = async |[of_new, of_template]: [Requests; 2]| {
-            if !is_as_read(cid, &of_new) || !is_as_read(template.cid, &of_template) {
-                // A client has changed the name meanwhile. The next lookup starts from there.
-                return Ok(Change::none(None));
-            }
-            Ok(self.decide_request(&owner, pin.clone(), Purpose::Verbatim, false, of_new).await?.map(Some))
-        };
-        if let Some(logged) = self.pin_log.change_all([cid, template.cid], decide).await? {
+        if let Some((logged, version)) = self.change_name(path, [cid], decide).await? {
             self.noted(logged);
-            tracing::info!(path, %cid, version = next.version, "a followed name has a new version");
+            tracing::info!(path, %cid, version, "a followed name has a new version");
         }
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 
     /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
-    async fn remove_late(&self, path: &str) -> Result<bool, ClusterError> {
-        let versions = identities(&self.followed.versions(path)?);
-        let following = self.following(path)?;
-        let (mut late, others): (Vec<Version>, _) = versions.into_iter().partition(|it| following.was_made(*it));
+    async fn remove_late(&self, seen: &Name) -> Result<bool, ClusterError> {
+        let (mut late, others): (Vec<Version>, _) =
+            seen.identities().into_iter().partition(|it| seen.following.was_made(*it));
         let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
         late.retain(|version| confirmed.contains(&version.cid));
-        if self.following(path)?.is_stopped() {
-            self.remove_versions(path, &late).await?;
-        }
-        Ok(!others.is_empty())
+        self.remove_unless_changed(seen, &late).await.map(|()| !others.is_empty())
     }
+}
+
+/// The request for the next version of a name that has versions.
+fn next_version(name: &mut Name, cid: Cid, entry: Followed, made: Timestamp) -> Pin {
+    let (latest, followed) = &name.versions[0];
+    let template = name.versions.iter().map(|(pin, _)| pin).find(|pin| follow::is_exclusive(pin)).unwrap_or(latest);
+    let mut pin = follow::next_version(template, cid, &name.path, entry, made);
+    match name.following.labels(&name.path, &name.versions[0]) {
+        Some(start) => labels::copy(&mut pin, &start),
+        // Its maker writes no records, so these can be outdated.
+        None if !name.following.is_own(Version::of(latest, followed)) => name.record(name.following.forget_labels()),
+        None => {}
+    }
+    match name.version(cid) {
+        Some((earlier, _)) if follow::is_exclusive(earlier) => follow::rolled_back(earlier, &pin),
+        _ => pin,
+    }
+}
+
+/// The versions that have missed the labels of the last start, with those labels.
+fn relabelled(name: &Name) -> Vec<Pin> {
+    let latest = name.versions.first().filter(|_| !name.following.is_stopped());
+    let Some(start) = latest.and_then(|latest| name.following.labels(&name.path, latest)) else { return Vec::new() };
+    let is_late = |(pin, entry): &&(Pin, Followed)| {
+        follow::is_exclusive(pin)
+            && labels::has_missed(pin, &start, &name.path)
+            && name.following.is_own(Version::of(pin, entry))
+    };
+    let mut late = Vec::from_iter(name.versions.iter().filter(is_late).map(|(pin, _)| pin.clone()));
+    late.iter_mut().for_each(|pin| labels::copy(pin, &start));
+    late
 }
 
 struct Lookups(Arc<MainCluster>);

@@ -1,13 +1,16 @@
-//! Decides what a restored version of a followed name becomes. It must not meet the versions of a later following: the
-//! next lookup would remove it again, or take its options.
+//! Restores the requests of a CID in one change, and decides what a version of a followed name becomes. It must not meet
+//! the versions of a later following: the next lookup would remove it again, or take its options.
 
+use super::name::Name;
 use crate::cluster::MainCluster;
+use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
-use cluster_core::pinset::follow;
-use cluster_core::pinset::following::{Following, Version};
+use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
+use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::Followed;
-use cluster_types::{Edit, Owner, Pin, Purpose, Requests};
+use cluster_types::{Cid, Owner, Pin, Purpose, Requests};
+use std::collections::BTreeMap;
 
 /// Where a restored request comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,100 +21,144 @@ pub(in crate::cluster) enum Source {
     Trash,
 }
 
-/// The request that a restore sets.
+/// A request that a restore sets.
+#[derive(Clone)]
 pub(in crate::cluster) struct Restoring {
-    /// Another one than before, if a version becomes an ordinary pin.
     pub(in crate::cluster) owner: Owner,
-    pin: Pin,
-    purpose: Purpose,
-    /// These follow its names again.
-    records: Vec<Edit>,
-    /// Those of them that are [written again](Following::repeated).
-    repeated: Vec<Edit>,
-    /// Its names, each with the entry that its CID had when this was planned.
-    seen: Vec<(String, Option<Followed>)>,
+    pub(in crate::cluster) pin: Pin,
+    pub(in crate::cluster) purpose: Purpose,
+}
+
+impl Restoring {
+    fn names(&self) -> impl Iterator<Item = (&str, Followed)> {
+        Followed::all(&self.pin.options).filter(|_| self.owner.is_followed() || self.owner == Owner::SHARED)
+    }
+}
+
+/// What names resolve to, if anything.
+type Answers = BTreeMap<String, Option<Cid>>;
+
+enum Outcome<T> {
+    Decided(T),
+    /// This name must be resolved first. That can take a minute, so it is no part of the decision.
+    Unresolved(String),
 }
 
 impl MainCluster {
-    /// Changes nothing yet.
-    pub(in crate::cluster) async fn plan_restoring(
+    /// Returns the owner that would get a request.
+    pub(in crate::cluster) async fn check_restoring(
         &self,
-        owner: &Owner,
-        mut pin: Pin,
-        purpose: Purpose,
+        request: &Restoring,
         source: Source,
-    ) -> Result<Restoring, ClusterError> {
-        let names = Followed::all(&pin.options).filter(|_| owner.is_followed() || *owner == Owner::SHARED);
-        let names = Vec::from_iter(names.map(|(path, followed)| (path.to_owned(), followed)));
-        let mut records = Vec::new();
-        let mut repeated = Vec::new();
-        let mut seen = Vec::new();
-        for (path, followed) in &names {
-            self.parts.consensus.wait_for_sync().await?;
-            let versions = self.followed.versions(path)?;
-            let following = self.following(path)?;
-            let entry = versions.iter().find(|(other, _)| other.cid == pin.cid).map(|(_, entry)| *entry);
-            seen.push((path.clone(), entry));
-            let is_present = entry == Some(*followed);
-            let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
-            let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
-            if is_present || source == Source::Outside && following.is_inherited() && !is_superseded {
-                continue;
+    ) -> Result<Owner, ClusterError> {
+        let mut answers = Answers::new();
+        loop {
+            match self.plan_restoring(request, source, &answers)?.result {
+                Outcome::Decided(planned) => return Ok(planned.owner),
+                Outcome::Unresolved(path) => self.add_answer(&mut answers, path).await,
             }
-            if !versions.is_empty() || self.parts.connector.resolve(path).await.ok() != Some(pin.cid) {
-                return Ok(self.as_ordinary(pin, path));
-            }
-            records.extend(self.follow_again(&mut pin, path, *followed, &following)?);
-            repeated.extend(following.repeated(&records));
         }
-        Ok(Restoring { owner: owner.clone(), pin, purpose, records, repeated, seen })
     }
 
-    /// Returns the owner that has got the request, and all requests for the CID.
+    /// Returns the owner that has got each request, and all requests for their CID.
     pub(in crate::cluster) async fn log_restoring(
         &self,
-        planned: Restoring,
-    ) -> Result<(Owner, Requests), ClusterError> {
-        self.log_records(planned.records.clone()).await?;
-        let decide = async |before: Requests| {
-            // The CID can have become another version meanwhile, or be none any more.
-            let has_changed = |(path, seen): &&(String, Option<Followed>)| {
-                let entry = follow::version(&before, path).map(|(_, entry)| entry);
-                entry != *seen && entry != Followed::of(&planned.pin.options, path)
-            };
-            let ordinary =
-                planned.seen.iter().find(has_changed).map(|(path, _)| self.as_ordinary(planned.pin.clone(), path));
-            let Restoring { owner, pin, purpose, .. } = ordinary.as_ref().unwrap_or(&planned);
-            let change = self.decide_request(owner, pin.clone(), *purpose, false, before).await?;
-            Ok(change.map(|logged| (owner.clone(), logged)))
-        };
-        let (owner, logged) = self.pin_log.change(planned.pin.cid, decide).await?;
-        let logged = self.noted(logged);
-        self.log_records(planned.repeated).await.map(|()| (owner, logged))
+        cid: Cid,
+        all: &[Restoring],
+        source: Source,
+    ) -> Result<(Vec<Owner>, Requests), ClusterError> {
+        let mut answers = Answers::new();
+        let names = Vec::from_iter(all.iter().flat_map(Restoring::names).map(|(path, _)| path));
+        loop {
+            let decide = |[before]: [Requests; 1]| self.decide_restoring(all, source, &answers, before);
+            match self.pin_log.change_all([cid], &names, decide).await? {
+                Outcome::Decided((owners, logged)) => return Ok((owners, self.noted(logged))),
+                Outcome::Unresolved(path) => self.add_answer(&mut answers, path).await,
+            }
+        }
     }
 
-    /// Makes a request a new version of this peer, with the terms that its name had last. Returns the records for that.
-    fn follow_again(
+    async fn add_answer(&self, answers: &mut Answers, path: String) {
+        let cid = self.parts.connector.resolve(&path).await.ok();
+        answers.insert(path, cid);
+    }
+
+    async fn decide_restoring(
         &self,
-        pin: &mut Pin,
-        path: &str,
-        followed: Followed,
-        following: &Following,
-    ) -> Result<Vec<Edit>, ClusterError> {
-        let terms = following.terms().unwrap_or_else(|| Terms::given_to(pin, path, &followed));
-        let (next, made) = self.version_after(path, &[], followed.keep)?;
+        all: &[Restoring],
+        source: Source,
+        answers: &Answers,
+        before: Requests,
+    ) -> Result<Change<Outcome<(Vec<Owner>, Requests)>>, ClusterError> {
+        let mut change = Change::none(());
+        let mut owners = Vec::new();
+        let mut after = before.clone();
+        before.by_owner.values().for_each(|request| self.followed.note(request));
+        for request in all {
+            let Restoring { owner, pin, purpose } = match change.add(self.plan_restoring(request, source, answers)?) {
+                Outcome::Decided(planned) => planned,
+                Outcome::Unresolved(path) => return Ok(Change::none(Outcome::Unresolved(path))),
+            };
+            let replaces = requests::replaces(&pin, purpose);
+            after = self.with_request(&owner, pin, purpose, replaces, &after).await?;
+            owners.push(owner);
+            // A CID can have thousands.
+            tokio::task::coop::consume_budget().await;
+        }
+        let pin = after.pin().ok_or(ClusterError::NotPinned)?;
+        let edits = requests::edits(pin.cid, &before, &after, &owners);
+        change.add(Change::pinning(pin, edits, ()));
+        Ok(change.map(|()| Outcome::Decided((owners, after))))
+    }
+
+    /// Returns what a request becomes, with the records for that.
+    fn plan_restoring(
+        &self,
+        request: &Restoring,
+        source: Source,
+        answers: &Answers,
+    ) -> Result<Change<Outcome<Restoring>>, ClusterError> {
+        let cid = request.pin.cid;
+        let mut planned = request.clone();
+        let mut change = Change::none(());
+        for (path, followed) in request.names() {
+            let mut name = self.read_name(path)?;
+            let later = name.versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
+            let is_superseded = name.versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
+            match answers.get(path) {
+                _ if name.version(cid).is_some_and(|(_, entry)| *entry == followed) => {}
+                _ if source == Source::Outside && name.following.is_inherited() && !is_superseded => {
+                    name.record(name.following.import(cid));
+                }
+                None if name.versions.is_empty() => return Ok(Change::none(Outcome::Unresolved(path.to_owned()))),
+                Some(answer) if name.versions.is_empty() && *answer == Some(cid) => {
+                    self.follow_again(&mut name, &mut planned.pin, followed);
+                }
+                _ => return Ok(name.decided(Outcome::Decided(self.as_ordinary(request.pin.clone(), path)))),
+            }
+            change.add(name.change);
+        }
+        Ok(change.map(|()| Outcome::Decided(planned)))
+    }
+
+    /// Makes a request a new version of this peer, with the terms that its name had last.
+    fn follow_again(&self, name: &mut Name, pin: &mut Pin, followed: Followed) {
+        let terms = name.following.terms().unwrap_or_else(|| Terms::given_to(pin, &name.path, &followed));
+        let (next, made) = self.next_entry(name, followed.keep);
         let followed = Followed { version: next.version.max(followed.version), ..next };
-        followed.set(&mut pin.options, path);
+        followed.set(&mut pin.options, &name.path);
         pin.timestamp = made;
-        terms.raise(pin, path);
+        terms.raise(pin, &name.path);
         let version = Version::of(pin, &followed);
-        Ok([following.start(version), following.forget_labels(), vec![following.made(version, terms)]].concat())
+        name.record(name.following.start(version));
+        name.record(name.following.forget_labels());
+        name.record(vec![name.following.made(version, terms)]);
     }
 
     fn as_ordinary(&self, version: Pin, path: &str) -> Restoring {
         let owner = follow::ordinary_owner(&version, path);
         let mut pin = Pin { timestamp: self.parts.clock.now().wall, ..follow::unfollowed(version) };
         pin.options.pin_update = None;
-        Restoring { owner, pin, purpose: Purpose::Extend, records: Vec::new(), repeated: Vec::new(), seen: Vec::new() }
+        Restoring { owner, pin, purpose: Purpose::Extend }
     }
 }

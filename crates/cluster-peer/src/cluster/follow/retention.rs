@@ -1,34 +1,42 @@
 //! Unpins the versions of a followed name that later ones have replaced, and those that have never arrived.
 
-use super::identities;
+use super::name::Name;
 use crate::cluster::MainCluster;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::follow::{self, Copies, Standing};
 use cluster_core::pinset::following::Version;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Pin, Requests};
 
 impl MainCluster {
     /// Only an answer shows which version is the `current` one: an import can have brought others.
     pub(super) async fn remove_superseded(&self, path: &str, current: Cid) -> Result<(), ClusterError> {
-        let versions = self.followed.versions(path)?;
-        let Some((_, latest)) = versions.first().filter(|(latest, _)| latest.cid == current) else { return Ok(()) };
-        let following = self.following(path)?;
+        let seen = self.read_name(path)?;
+        let Some((_, latest)) = seen.versions.first().filter(|(latest, _)| latest.cid == current) else {
+            return Ok(());
+        };
         // An import can have replaced the entry of the latest version since the lookup began.
-        let keep = following.terms().map_or(latest.keep, |terms| terms.keep.max(latest.keep)) as usize;
-        if versions.len() <= keep {
+        let keep = seen.following.terms().map_or(latest.keep, |terms| terms.keep.max(latest.keep)) as usize;
+        if seen.versions.len() <= keep || seen.following.is_stopped() {
             return Ok(());
         }
-        let superseded = self.superseded(&versions, keep).await?;
-        if superseded.is_empty() {
-            return Ok(());
-        }
-        let cids: Vec<Cid> = versions.iter().map(|(pin, _)| pin.cid).collect();
-        // A user or another peer can have changed the versions while the holders were asked.
-        if self.planner.confirmed(&cids).await? == cids && self.followed.versions(path)? == versions {
-            self.remove_versions(path, &superseded).await?;
+        let superseded = self.superseded(&seen.versions, keep).await?;
+        let cids = Vec::from_iter(seen.requests.keys().copied());
+        if !superseded.is_empty() && self.planner.confirmed(&cids).await? == cids {
+            self.remove_unless_changed(&seen, &superseded).await?;
         }
         Ok(())
+    }
+
+    /// Removes versions, if the name is still as it was `seen` before other peers were asked.
+    pub(super) async fn remove_unless_changed(&self, seen: &Name, going: &[Version]) -> Result<(), ClusterError> {
+        let decide = async |mut name: Name, []: [Requests; 0]| {
+            if name.versions == seen.versions && name.following == seen.following {
+                self.remove_versions(&mut name, going).await?;
+            }
+            Ok(name.change)
+        };
+        self.change_name(&seen.path, [], decide).await
     }
 
     async fn superseded(&self, versions: &[(Pin, Followed)], keep: usize) -> Result<Vec<Version>, ClusterError> {
@@ -53,7 +61,7 @@ impl MainCluster {
                 going.retain(|version| !is_needed(version));
             }
         }
-        Ok(identities(&going))
+        Ok(going.iter().map(|(pin, entry)| Version::of(pin, entry)).collect())
     }
 
     async fn standing(&self, version @ (pin, followed): &(Pin, Followed)) -> Result<Standing, ClusterError> {

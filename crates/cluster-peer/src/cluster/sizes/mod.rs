@@ -58,7 +58,7 @@ impl MainCluster {
     pub(super) async fn note_awaited(&self, pin: &Pin) -> Result<(), ClusterError> {
         let is_new = self.stored_pin(pin.cid).await?.is_none();
         let key = complete::awaited_key(pin).filter(|_| is_new);
-        self.log_records(Vec::from_iter(key.map(|key| Edit::Record(key, Some(Vec::new()))))).await
+        self.pin_log.log_records(Vec::from_iter(key.map(|key| Edit::Record(key, Some(Vec::new()))))).await
     }
 
     fn records_of(&self, pins: &[Pin]) -> Result<Vec<Option<Complete>>, StateError> {

@@ -1,0 +1,144 @@
+//! A followed name as a decision sees it: its records and its versions. All that a decision does to them is one change,
+//! which takes effect only if none of them has changed meanwhile.
+
+use crate::cluster::MainCluster;
+use crate::cluster::requests::copies;
+use crate::pinlog::Change;
+use cluster_component::component::Basis;
+use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
+use cluster_core::pinset::following::{Following, Version};
+use cluster_core::pinset::terms::Terms;
+use cluster_core::pinset::{follow, requests};
+use cluster_types::follow::Followed;
+use cluster_types::{Cid, Edit, Owner, Pin, Requests, Timestamp};
+use std::collections::BTreeMap;
+
+/// About how many bytes of earlier versions one change rewrites: all 1,000, unless their metadata is large. Raft sends a
+/// change as a whole.
+const REWRITTEN_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct Name {
+    pub(super) path: String,
+    /// Its records, with the edits of the decision.
+    pub(super) following: Following,
+    /// As they were read, the latest first.
+    pub(super) versions: Vec<(Pin, Followed)>,
+    /// All requests for their CIDs.
+    pub(super) requests: BTreeMap<Cid, Requests>,
+    pub(super) change: Change<()>,
+}
+
+impl Name {
+    pub(super) fn identities(&self) -> Vec<Version> {
+        self.versions.iter().map(|(pin, entry)| Version::of(pin, entry)).collect()
+    }
+
+    pub(super) fn version(&self, cid: Cid) -> Option<&(Pin, Followed)> {
+        self.versions.iter().find(|(pin, _)| pin.cid == cid)
+    }
+
+    pub(super) fn record(&mut self, edits: Vec<Edit>) {
+        self.following.apply(&edits);
+        self.change.add_records(edits);
+    }
+
+    /// Returns its terms, after it has [adopted](Following::adopt) those that only a version has.
+    pub(super) fn adopt_terms(&mut self) -> Option<Terms> {
+        self.record(self.following.adopt(&self.path, &self.versions));
+        self.following.terms()
+    }
+
+    pub(super) fn decided<T>(self, result: T) -> Change<T> {
+        self.change.map(|()| result)
+    }
+}
+
+impl MainCluster {
+    pub(super) fn read_name(&self, path: &str) -> Result<Name, ClusterError> {
+        blocking(|| {
+            let prefix = Following::prefix(path);
+            let records = self.state.records(&prefix)?;
+            let mut change = Change::none(());
+            change.add_basis(Basis::of_records(&prefix, &records));
+            let following = Following::new(path, records);
+            let requests = self.followed.read(path, following.cids())?;
+            requests.iter().for_each(|(cid, requests)| change.add_basis(Basis::of(*cid, requests)));
+            let versions = follow::versions(requests.values(), path);
+            Ok(Name { path: path.to_owned(), following, versions, requests, change })
+        })
+    }
+
+    /// Changes a name, and these CIDs, as `decide` says.
+    pub(super) async fn change_name<T, F, const N: usize>(
+        &self,
+        path: &str,
+        cids: [Cid; N],
+        decide: impl Fn(Name, [Requests; N]) -> F,
+    ) -> Result<T, ClusterError>
+    where
+        F: Future<Output = Result<Change<T>, ClusterError>>,
+    {
+        let decide = &decide;
+        let decide = |requests| async move { decide(self.read_name(path)?, requests).await };
+        // In a box, because it is rare and large.
+        Box::pin(self.pin_log.change_all(cids, &[path], decide)).await
+    }
+
+    /// The entry and the time of the next version. They are chosen together, so both give the same order.
+    pub(super) fn next_entry(&self, name: &Name, keep: u32) -> (Followed, Timestamp) {
+        let known = name.identities();
+        let entry = Followed { keep, version: name.following.next_number(&known), by: Some(self.parts.rpc.me()) };
+        (entry, name.following.next_time(&known, self.parts.clock.now().wall))
+    }
+
+    /// Gives versions at least these terms, and exactly this `keep`, if there is one. Returns false if the change is full
+    /// before all have them.
+    pub(super) async fn raise_versions(
+        &self,
+        name: &mut Name,
+        versions: &[Version],
+        terms: Terms,
+        keep: Option<u32>,
+    ) -> Result<bool, ClusterError> {
+        let owner = Owner::followed(&name.path);
+        let mut bytes = 0;
+        for version in versions {
+            let before = &name.requests[&version.cid];
+            let mut after = before.clone();
+            follow::separate(&mut after);
+            let Some(request) = after.by_owner.get_mut(&owner) else { continue };
+            let unchanged = request.clone();
+            terms.raise(request, &name.path);
+            if let Some((entry, keep)) = Followed::of(&request.options, &name.path).zip(keep) {
+                Followed { keep, ..entry }.set(&mut request.options, &name.path);
+            }
+            if *request == unchanged {
+                continue;
+            }
+            if bytes > REWRITTEN_BYTES_MAX {
+                return Ok(false);
+            }
+            bytes += request.to_proto().len();
+            let request = Pin { allocations: before.allocations.clone(), ..request.clone() };
+            if after.pin().as_ref().map(copies) != before.pin().as_ref().map(copies) {
+                after.allocations = self.allocate_with(&request, before, &after).await?;
+            }
+            name.change.add(Change::pinning(request, requests::edits(version.cid, before, &after, &[]), ()));
+        }
+        name.record(name.following.raised(versions, terms));
+        Ok(true)
+    }
+
+    /// The latest is removed last: a consensus without records can be interrupted, and the name then keeps its options.
+    pub(super) async fn remove_versions(&self, name: &mut Name, versions: &[Version]) -> Result<(), ClusterError> {
+        for version in versions.iter().rev() {
+            let before = &name.requests[&version.cid];
+            let mut after = before.clone();
+            follow::release(&mut after, &name.path);
+            name.change.add(self.decide_rest(before, after).await?);
+        }
+        name.record(name.following.forget(versions));
+        Ok(())
+    }
+}
