@@ -11,7 +11,7 @@ use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Removed, TrashQuery};
-use cluster_types::{Cid, Owner, Pin, PinOptions, PinType};
+use cluster_types::{Cid, Owner, Pin, PinOptions, PinType, Requests};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use std::sync::Arc;
@@ -52,12 +52,7 @@ impl Feed {
 
     fn next_removed(&self, query: &mut TrashQuery) -> Result<Option<Vec<Removed>>, ClusterError> {
         let Some(mut page) = Trash::load(&*self.store)?.find(&*self.store, query)? else { return Ok(None) };
-        let is_back = |removed: &Removed| {
-            let Removed { owner, pin, .. } = removed;
-            let ordinary = Followed::all(&pin.options).map(|(path, _)| follow::ordinary_owner(pin, path));
-            let mut owners = ordinary.chain([owner.clone()]);
-            self.state.requests(&pin.cid).is_ok_and(|now| owners.any(|owner| now.by_owner.contains_key(&owner)))
-        };
+        let is_back = |removed: &Removed| self.state.requests(&removed.pin.cid).is_ok_and(|now| is_back(removed, &now));
         page.retain(|removed| matches!(removed.pin.kind, PinType::Data | PinType::Meta) && !is_back(removed));
         Ok(Some(page))
     }
@@ -115,4 +110,17 @@ impl Feed {
 /// Whether a member's last removal is that of an earlier request. Clocks can differ, so both of its times must say that.
 fn is_earlier(theirs: &Removed, own: &Removed) -> bool {
     theirs.pin.timestamp < own.pin.timestamp && theirs.removed_at.trunc_secs() <= own.pin.timestamp
+}
+
+/// Whether its owner has a request again. A version can also be back as an ordinary pin: one that was made since, or that
+/// lacks nothing of it.
+fn is_back(Removed { owner, pin, removed_at, .. }: &Removed, now: &Requests) -> bool {
+    let stands_for_it = |ordinary: &Pin| {
+        let mut raised = ordinary.clone();
+        requests::raise(&mut raised, pin);
+        raised == *ordinary || ordinary.timestamp >= *removed_at
+    };
+    let mut ordinary =
+        Followed::all(&pin.options).filter_map(|(path, _)| now.by_owner.get(&follow::ordinary_owner(pin, path)));
+    now.by_owner.contains_key(owner) || ordinary.any(stands_for_it)
 }

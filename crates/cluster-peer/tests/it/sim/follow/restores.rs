@@ -386,3 +386,22 @@ fn a_list_that_extends_a_version_extends_the_request_of_its_name() {
     let lives = Vec::from_iter(requests.into_iter().map(|(owner, pin)| (owner, pin.options.expire_at)));
     assert_eq!(lives, [(Owner::followed(PATH), Timestamp::ZERO)]);
 }
+
+#[test]
+fn a_version_is_in_the_trash_although_an_earlier_restore_of_it_is_pinned_for_a_shorter_time() {
+    let cluster = following();
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+    restore(&cluster, 1);
+    let mut change = PinChange::default();
+    change.expire_at = Some(cluster.expiring_in(9_000).expire_at);
+    cluster.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+    for item in [1, 3] {
+        point(&cluster, &[0, 1, 2], item);
+        cluster.run(180);
+    }
+
+    restore(&cluster, 1);
+
+    assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
+}
