@@ -203,7 +203,8 @@ fn a_lookup_does_not_undo_the_options_with_which_a_client_follows_the_name_again
             let follow = |at: usize, name: &str| {
                 let mut options = PinOptions { name: name.into(), ..PinOptions::default() };
                 Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
-                cluster.ask(at, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+                let version = cluster.ask(at, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+                Followed::of(&version.options, PATH).expect("a version").version
             };
             point(&cluster, &[0, 1, 2], 1);
             follow(0, "old");
@@ -218,14 +219,14 @@ fn a_lookup_does_not_undo_the_options_with_which_a_client_follows_the_name_again
             }
             cluster.scheduler.run_for(Duration::from_millis(millis));
 
-            follow(at, "new");
+            let is_after_lookup = follow(at, "new") == 3;
 
             point(&cluster, &[0, 1, 2], 2);
             // The first version stays for a day if another peer has made the second.
             assert!(pinned(&cluster).ends_with(&[2]) && (resolved == 2 && at != 0 || cluster.stored(1, 1).is_none()));
             let name_of = |item| cluster.stored(1, item).expect("pinned").options.name;
             // A version that the lookup has made first keeps its name.
-            assert!(resolved == 1 || name_of(2) == "new", "{raft} {millis}");
+            assert_eq!(name_of(2), if is_after_lookup && resolved == 1 { "old" } else { "new" }, "{raft} {millis}");
             point(&cluster, &[0, 1, 2], 3);
             cluster.run(180);
             assert_eq!(name_of(3), "new", "{raft} {resolved} {millis}");

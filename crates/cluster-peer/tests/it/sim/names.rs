@@ -52,6 +52,30 @@ struct Call {
     done_before: Option<usize>,
 }
 
+impl Action {
+    /// How many versions are kept, if it is a start.
+    fn keep(self) -> Option<u32> {
+        match self {
+            Self::FollowForGood => Some(2),
+            Self::FollowForYear => Some(1),
+            _ => None,
+        }
+    }
+}
+
+impl Call {
+    fn is_durable(&self, rules: Rules) -> bool {
+        self.done_before.is_some() && rules.lost != Some(self.peer)
+    }
+
+    /// With crdt, a call need not affect what a client of another peer has asked, but following wins against a stop.
+    fn overrides(&self, position: usize, other: &Self, rules: Rules) -> bool {
+        let wins = matches!(other.action, Action::Stop | Action::Remove(_));
+        let has_seen = wins || rules.kind == Kind::Raft || self.peer == other.peer;
+        has_seen && other.done_before.is_some_and(|next| next <= position)
+    }
+}
+
 impl Name {
     pub(super) fn point(&mut self, peers: &[Peer], chance: &Chance) {
         self.point_to(chance.below(VERSIONS.into()) as u8, peers);
@@ -75,8 +99,22 @@ impl Name {
         }
     }
 
-    /// A client follows the name, stops that, or changes one of its versions.
-    pub(super) fn call(&self, scheduler: &Scheduler, peers: &[Peer], at: usize, chance: &Chance) {
+    /// Up to four clients call at once, at this peer or at others. The name can change between their lookups.
+    pub(super) fn call_at_once(&mut self, scheduler: &Scheduler, peers: &[Peer], trusted: usize, chance: &Chance) {
+        let mut at = chance.place(trusted);
+        for _ in 0..=chance.below(4) {
+            self.call(scheduler, peers, at, chance);
+            scheduler.run_for(Duration::from_millis(chance.below(8)));
+            match chance.below(3) {
+                0 => self.point(peers, chance),
+                1 => at = chance.place(trusted),
+                _ => {}
+            }
+        }
+    }
+
+    /// A client follows the name, stops that, or changes one of its versions. The pin name is the number of its call.
+    fn call(&self, scheduler: &Scheduler, peers: &[Peer], at: usize, chance: &Chance) {
         let Some(cluster) = peers[at].cluster() else { return };
         let calls = Arc::clone(&self.calls);
         let position = calls.lock().len();
@@ -93,7 +131,8 @@ impl Name {
         let log = scheduler.clone();
         peers[at].serve(scheduler, async move {
             log.note(|| format!("peer {at}, call {position} for the name: {action:?}"));
-            let follow = |keep, mut options| {
+            let follow = |keep, options| {
+                let mut options = PinOptions { name: position.to_string(), ..options };
                 Followed { keep, ..Followed::default() }.set(&mut options, PATH);
                 cluster.pin_path(PATH, options)
             };
@@ -139,9 +178,13 @@ impl Name {
             _ if is_followed && most > 1 + usize::from(was_called(FollowForGood)) => "keeps too much",
             Some(current) if is_for_good && !is_lasting(current) => "expires",
             Some(_) if is_followed && is_for_good && !has_previous => "keeps too little",
+            Some(current) if self.target == VERSIONS && !has_last_options(&calls, rules, current) => {
+                "lacks the options of its last start"
+            }
             _ => return Ok(()),
         };
-        let entry = |item| Some((item, version(item)?.timestamp, Followed::of(&version(item)?.options, PATH)?));
+        let entry =
+            |item| version(item).map(|it| (item, &it.options.name, it.timestamp, Followed::of(&it.options, PATH)));
         let versions = Vec::from_iter(versions.into_iter().filter_map(entry));
         Err(format!("the name {fault}: it has the versions {versions:?} after {calls:?}"))
     }
@@ -154,16 +197,21 @@ impl Name {
     /// Whether an acknowledged call that is `chosen` overrides all that are `contrary` to it.
     fn is_decided(&self, rules: Rules, chosen: impl Fn(Action) -> bool, contrary: impl Fn(Action) -> bool) -> bool {
         let calls = self.calls.lock();
-        let overrides = |position: usize, call: &Call, other: &Call| {
-            // With crdt, a call need not affect what a client of another peer has asked, but following wins against a stop.
-            let wins = matches!(other.action, Action::Stop | Action::Remove(_));
-            let has_seen = wins || rules.kind == Kind::Raft || call.peer == other.peer;
-            has_seen && other.done_before.is_some_and(|next| next <= position)
-        };
-        let is_durable = |call: &Call| call.done_before.is_some() && rules.lost != Some(call.peer);
-        let mut candidates = calls.iter().enumerate().filter(|(_, call)| chosen(call.action) && is_durable(call));
+        let mut candidates = calls.iter().enumerate().filter(|(_, call)| chosen(call.action));
         candidates.any(|(position, call)| {
-            calls.iter().filter(|other| contrary(other.action)).all(|other| overrides(position, call, other))
+            let mut others = calls.iter().filter(|other| contrary(other.action));
+            call.is_durable(rules) && others.all(|other| call.overrides(position, other, rules))
         })
     }
+}
+
+/// Whether a new version has the pin name of a start that no other has overridden, and at least its terms. Starts that are
+/// ordered do not combine, so it then keeps exactly as many versions.
+fn has_last_options(calls: &[Call], rules: Rules, version: &Pin) -> bool {
+    let start = &calls[version.options.name.parse::<usize>().expect("the number of a call")];
+    let starts = || calls.iter().enumerate().filter(|(_, call)| call.action.keep().is_some());
+    let is_last = !starts().any(|(position, call)| call.is_durable(rules) && call.overrides(position, start, rules));
+    let keep = Followed::of(&version.options, PATH).map(|entry| entry.keep);
+    let has_keep = if rules.kind == Kind::Raft { keep == start.action.keep() } else { keep >= start.action.keep() };
+    is_last && has_keep && (start.action != Action::FollowForGood || version.options.expire_at.is_zero())
 }

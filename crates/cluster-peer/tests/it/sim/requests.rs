@@ -321,3 +321,20 @@ fn a_dry_run_of_an_unpin_fails_where_the_unpin_does() {
         assert_eq!(dry, cluster.ask(peer, move |c| async move { c.unpin(&cid(item)).await.map(drop) }));
     }
 }
+
+#[test]
+fn sim_an_import_of_several_requests_and_a_change_of_all_have_the_result_of_one_order() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    let request = |user| (Owner::user(user), Pin::new(cid(1), PinOptions::default()));
+    let line = cluster_types::Requests { by_owner: ["ann", "bob"].map(request).into(), allocations: Vec::new() };
+    let mut change = cluster_types::pin_change::PinChange::default();
+    let expiry = *change.expire_at.insert(cluster_types::Timestamp::from_unix(4_000_000_000, 0));
+
+    let both = cluster.ask(0, |c| async move {
+        futures::try_join!(c.import(line, Purpose::Verbatim), c.pin_set(cid(1), change))?;
+        c.requests(cid(1)).await
+    });
+
+    let requests = both.expect("both succeed").by_owner;
+    assert_eq!(Vec::from_iter(requests.values().map(|request| request.options.expire_at)), [expiry; 2]);
+}

@@ -208,7 +208,10 @@ impl World {
         let number = self.chance.place(self.trusted());
         match self.chance.below(8) {
             0..4 if self.embeds => (0..self.peers.len()).for_each(|number| self.collect_garbage(number)),
-            0 => self.name.call(&self.scheduler, &self.peers, number, &self.chance),
+            0 => {
+                let trusted = self.trusted();
+                self.name.call_at_once(&self.scheduler, &self.peers, trusted, &self.chance);
+            }
             1 | 2 => self.name.point(&self.peers, &self.chance),
             4 if self.peers[number].is_up() && self.kind == Kind::Crdt && self.chance.one_in(4) => {
                 self.export = Some(self.peers[number].export());

@@ -72,7 +72,7 @@ fn sim_later_versions_have_the_options_of_the_start_that_has_won() {
                 sleep(&*clock, Duration::from_millis(millis as u64)).await;
                 c.pin_path(PATH, scratch).await
             };
-            futures::try_join!(other.pin_path(PATH, options()), later)
+            futures::try_join!(other.pin_path(PATH, PinOptions { name: "paid".into(), ..options() }), later)
         });
         both.expect("both succeed");
 
@@ -81,7 +81,7 @@ fn sim_later_versions_have_the_options_of_the_start_that_has_won() {
 
         assert!(cluster.stored(0, 3).expect("pinned").options.expire_at.is_zero(), "either order renews it");
         let [first, next] = [1, 2].map(|item| cluster.stored(0, item).expect("pinned").options);
-        assert_eq!(first.expire_at.is_zero(), first.name == PATH, "{millis}");
+        assert_eq!(first.expire_at.is_zero(), first.name == "paid", "{millis}");
         assert_eq!((next.name, next.expire_at), (first.name, first.expire_at), "{millis}");
     }
 }
@@ -143,4 +143,39 @@ fn versions_that_a_peer_makes_before_it_learns_of_a_start_get_its_labels() {
     cluster.run(400);
 
     assert_eq!([1, 2, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name), [PATH, "paid", "paid"]);
+}
+
+#[test]
+fn a_start_at_an_earlier_build_outlasts_its_version() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    let trial = PinOptions { expire_at: cluster.expiring_in(9_000).expire_at, ..options() };
+    point(&cluster, &[0], 1);
+    let mut renewed = cluster.ask(0, |c| async move { c.pin_path(PATH, trial).await }).expect("pinned");
+    renewed.cid = cid(2);
+    renewed.options.expire_at = Timestamp::ZERO;
+    Followed { keep: 3, version: 2, by: Some(cluster.id(0)) }.set(&mut renewed.options, PATH);
+    let consensus = cluster.peers[0].consensus();
+    let edits = vec![Edit::Request(Owner::followed(PATH), renewed)];
+    cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    point(&cluster, &[0], 3);
+    cluster.run(180);
+
+    assert_eq!([1, 3].map(|item| cluster.stored(0, item).expect("pinned").options.expire_at), [Timestamp::ZERO; 2]);
+}
+
+#[test]
+fn a_start_renews_earlier_versions_that_do_not_fit_into_one_change() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    for item in 1..=6 {
+        let mut options = if item < 6 { cluster.expiring_in(9_000) } else { PinOptions::default() };
+        options.metadata = Some([("notes".into(), "x".repeat(400_000))].into());
+        Followed { keep: 9, ..Followed::default() }.set(&mut options, PATH);
+        point(&cluster, &[0], item);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    }
+
+    let expiries = Vec::from_iter((1..=6).map(|item| cluster.stored(0, item).expect("pinned").options.expire_at));
+    assert_eq!(expiries, [Timestamp::ZERO; 6]);
 }
