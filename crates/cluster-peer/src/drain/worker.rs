@@ -26,6 +26,9 @@ const OVERTIME: Duration = Duration::from_secs(10);
 /// How long the daemon can take to list its pins.
 const LISTED_WITHIN: Duration = Duration::from_secs(60);
 
+const NOT_LISTED: &str = "its IPFS daemon does not list its pins, and can have some that the pinset lacks: see `ipfs pin ls` \
+                          there before you delete its data";
+
 impl Drainer<'_> {
     /// Waits for orders to drain, and carries them out.
     pub(crate) async fn run(self, record: WorkerRecord) {
@@ -68,13 +71,18 @@ impl Drainer<'_> {
                 Ok(measured) => {
                     record.inspect(|record| record.succeeded());
                     let (next, mut progress) = machine.measured(now, measured);
-                    // Pins that are just being unpinned count too, so a count above 0 is repeated. A daemon that is down must not
-                    // hold up the drain.
-                    if limit.is_none() && progress.pins_left == 0 && unlisted != Some(0) {
+                    // That can take long, so a measurement must follow. Pins that are just being unpinned count too, so a count
+                    // above 0 is repeated.
+                    let is_ending = limit.is_none() && progress.pins_left == 0;
+                    if is_ending && next == Next::Measure && unlisted != Some(0) {
                         let counted = in_time(clock, LISTED_WITHIN, self.count_unlisted()).await;
                         unlisted = counted.and_then(Result::ok).or(unlisted);
                     }
                     progress.only_copies = unlisted.unwrap_or(0);
+                    // A daemon that is down must not hold up the drain.
+                    if is_ending && unlisted.is_none() {
+                        progress.waiting.push(Waiting::without_pins(NOT_LISTED.to_owned()));
+                    }
                     if next == Next::Drained {
                         let (pins, bytes) = (progress.pins_done, progress.bytes_done);
                         tracing::info!(pins, bytes, "drained: other peers hold all content of this peer");

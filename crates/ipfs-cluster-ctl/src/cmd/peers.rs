@@ -140,10 +140,9 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
         return Ok(());
     }
-    let unlisted = wait_until_removed(client, peer).await?;
-    match before {
-        _ if unlisted > 0 => eprintln!("warning: {name} has left the cluster, but {}", human::unlisted(unlisted)),
-        Ok(DrainProgress { answers: true, .. }) => {
+    match (wait_until_removed(client, peer).await?, before) {
+        (Some(left), _) => eprintln!("warning: {name} has left the cluster, but {left}"),
+        (None, Ok(DrainProgress { answers: true, .. })) => {
             eprintln!("{name} has left the cluster: its machine can be switched off")
         }
         _ => eprintln!("{name} is not a member any more"),
@@ -240,9 +239,9 @@ async fn wait_until_drained(
     Ok(progress)
 }
 
-/// Waits until a peer that is being removed has left. Returns how many pins its daemon has that the pinset lacks.
-async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<u64, Failure> {
-    let mut unlisted = 0;
+/// Waits until a peer that is being removed has left. Returns what is left at its daemon.
+async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<Option<String>, Failure> {
+    let mut left = None;
     let (mut printer, mut silent_since, mut nothing_left) = (Printer::new(), None::<Instant>, 0);
     loop {
         let progress = client.peer_drain_progress(peer).await;
@@ -258,7 +257,7 @@ async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<u64, Failu
         match progress {
             Ok(progress) if progress.answers => {
                 silent_since = None;
-                unlisted = progress.only_copies;
+                left = human::left_behind(&progress);
                 let is_drained = progress.state == DrainState::Drained || progress.removes && progress.pins_left == 0;
                 nothing_left = if is_drained { nothing_left + 1 } else { 0 };
                 if progress.state == DrainState::None {
@@ -279,7 +278,7 @@ async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<u64, Failu
         tokio::time::sleep(POLL).await;
     }
     printer.bar.done();
-    Ok(unlisted)
+    Ok(left)
 }
 
 #[cfg(test)]

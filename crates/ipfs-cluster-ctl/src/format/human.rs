@@ -101,13 +101,16 @@ pub(crate) fn waiting(waiting: &cluster_types::Waiting) -> String {
     }
 }
 
-/// What a drain has left at the daemon of its peer.
-pub(crate) fn unlisted(pins: u64) -> String {
-    format!(
+/// What a drain that has ended has left at the daemon of its peer, or can have.
+pub(crate) fn left_behind(progress: &cluster_types::DrainProgress) -> Option<String> {
+    if progress.only_copies == 0 {
+        return progress.waiting.last().filter(|it| it.pins + progress.pins_left == 0).map(waiting);
+    }
+    Some(format!(
         "its IPFS daemon has {} that the pinset lacks, and that no other peer has copied: see `ipfs pin ls` there before you \
          delete its data",
-        count(pins, "pin")
-    )
+        count(progress.only_copies, "pin")
+    ))
 }
 
 #[cfg(test)]

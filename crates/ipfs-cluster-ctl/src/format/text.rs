@@ -310,10 +310,10 @@ impl Text for DrainProgress {
             _ if !self.answers => line!(out, "{id} | {} | Does not answer", self.peername),
             DrainState::None => line!(out, "{id} | {} | Not draining", self.peername),
             DrainState::Draining => line!(out, "{id} | {} | Draining since {since}{then}", self.peername),
-            DrainState::Drained if self.only_copies > 0 => {
-                line!(out, "{id} | {} | Drained, but {}", self.peername, human::unlisted(self.only_copies));
-            }
-            DrainState::Drained => line!(out, "{id} | {} | Drained: it can be switched off or removed", self.peername),
+            DrainState::Drained => match human::left_behind(self) {
+                Some(left) => line!(out, "{id} | {} | Drained, but {left}", self.peername),
+                None => line!(out, "{id} | {} | Drained: it can be switched off or removed", self.peername),
+            },
         }
         if self.state == DrainState::Draining {
             let speed = human::bytes(self.bytes_per_second);
