@@ -141,7 +141,7 @@ impl Source for Members {
     }
 
     async fn was_complete(&self, pin: &Pin) -> Result<bool> {
-        was_complete(&self.rpc, pin).await
+        Ok(self.rpc.call::<Cluster::WasComplete>(Target::Local, pin.clone()).await?)
     }
 
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found> {
@@ -164,9 +164,4 @@ impl Source for Members {
         }
         Ok(found)
     }
-}
-
-/// See [`Source::was_complete`].
-pub(crate) async fn was_complete(rpc: &Rpc, pin: &Pin) -> Result<bool> {
-    Ok(rpc.call::<Cluster::PinSizes>(Target::Local, (vec![pin.clone()], false)).await? != [None])
 }

@@ -6,7 +6,6 @@ use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::source::was_complete;
 use crate::walk::{lacks_both, replaced_by};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
@@ -72,7 +71,7 @@ impl Restorer<'_> {
         let outcome = self.restore_requests(saved).await?;
         let Outcome::Lacking(lack) = &outcome else { return Ok(outcome) };
         // It can have arrived after the backup.
-        if was_complete(self.rpc, pin).await? {
+        if self.rpc.call::<Cluster::WasComplete>(Target::Local, pin.clone()).await? {
             return Ok(outcome);
         }
         self.job.note(format!("the content of {} had never arrived: {lack}", pin.cid)).await;

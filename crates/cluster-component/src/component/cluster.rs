@@ -110,6 +110,11 @@ pub trait Copies: Send + Sync + 'static {
         Ok(false)
     }
 
+    /// Whether it is recorded that a peer has had all content of a pin. By default nothing is recorded.
+    async fn was_complete(&self, _pin: Pin) -> Result<bool, ClusterError> {
+        Ok(false)
+    }
+
     /// Begins an upload or a restore of sharded content.
     fn hold_parts(&self) -> PartsHold;
 

@@ -319,6 +319,8 @@ rpc_table! {
         Closed unary RecordAwaited (PinOf) -> () = |c, pin| c.copies.record_awaited(pin);
         /// Whether no peer has ever had the content of a pin.
         Closed unary HasNeverArrived (PinOf) -> bool = |c, pin| c.copies.has_never_arrived(pin);
+        /// Whether it is recorded that a peer has had all of it. It need not be pinned any more.
+        Closed unary WasComplete (PinOf) -> bool = |c, pin| c.copies.was_complete(pin);
         /// The state of the search indexes.
         Closed unary Indexes (()) -> IndexProgress = |c, ()| async move { c.reports.indexes() };
         /// The change feed.

@@ -236,6 +236,10 @@ impl Copies for MainCluster {
         self.record_upload(pin).await
     }
 
+    async fn was_complete(&self, pin: Pin) -> Result<bool, ClusterError> {
+        Ok(self.records_of(&[pin])? != [None])
+    }
+
     async fn has_never_arrived(&self, pin: Pin) -> Result<bool, ClusterError> {
         self.is_awaited(&pin).await
     }

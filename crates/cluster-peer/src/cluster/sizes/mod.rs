@@ -61,7 +61,7 @@ impl MainCluster {
         self.pin_log.log_records(Vec::from_iter(key.map(|key| Edit::Record(key, Some(Vec::new()))))).await
     }
 
-    fn records_of(&self, pins: &[Pin]) -> Result<Vec<Option<Complete>>, StateError> {
+    pub(super) fn records_of(&self, pins: &[Pin]) -> Result<Vec<Option<Complete>>, StateError> {
         blocking(|| pins.iter().map(|pin| known::record(&*self.state, pin)).collect())
     }
 
