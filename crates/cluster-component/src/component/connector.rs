@@ -143,7 +143,7 @@ pub trait IpfsConnector: Component {
     }
 
     /// Reads and hashes every block of a pin that is stored here, down to the depth of the pin. Nothing is fetched.
-    /// If the copy is not whole, [`pin_ls_cid`](Self::pin_ls_cid) returns `Unknown` from then on, and the next
+    /// If the copy is not whole, [`pin_ls_cid`](Self::pin_ls_cid) returns `Unknown` while the daemon has the pin, and the next
     /// [`pin`](Self::pin) fetches what is missing or damaged. The good blocks stay, and are served to other peers.
     ///
     /// `None`: this connector cannot check this copy, which is the default.

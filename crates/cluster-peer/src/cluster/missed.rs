@@ -54,7 +54,11 @@ impl MainCluster {
     }
 
     async fn has_changes_of(&self, members: BTreeSet<PeerId>) -> Result<bool, ClusterError> {
-        let answers = try_join_all(members.iter().map(|peer| self.catch_up_with(*peer))).await?;
+        let ask = async |peer| {
+            let answer = self.catch_up_with(peer).await?;
+            Ok::<_, ClusterError>(self.sampled(peer, answer).await.unwrap_or(CatchUp::Unanswered))
+        };
+        let answers = try_join_all(members.into_iter().map(ask)).await?;
         Ok(!answers.contains(&CatchUp::Unanswered))
     }
 
