@@ -300,9 +300,7 @@ impl Offline {
     fn remove(&self) -> Result<(), OfflineError> {
         self.forget_pinset()?;
         // A request to drain or to leave applies only to the cluster of this pinset.
-        let [first, after] = former::KEYS;
-        self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Excluded(first))?;
-        self.store.remove_range(Table::Peer, Bound::Included(after), Bound::Unbounded)?;
+        former::remove_other_rows(&*self.store)?;
         match &self.raft {
             None => offline::clean(&*self.store)?,
             Some(raft) => cluster_raft::offline::clean(&*self.store, &*raft.state)?,

@@ -13,6 +13,7 @@
 use crate::placement::stored_members;
 use cluster_component::PAGE_MAX;
 use cluster_core::pinset::replaced::Replacements;
+use cluster_core::tracker::ended;
 use cluster_core::tracker::machine::may_be_held;
 use cluster_core::tracker::row::Row;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, StoreError, StoredValue, Table};
@@ -23,7 +24,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 /// The rows from the first key to before the second outlive a cleanup.
-pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
+const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
 const WITNESSES: StoredValue<Witnesses> = StoredValue::new(Table::Peer, b"former-witnesses");
@@ -86,6 +87,7 @@ pub fn remember(
         let mut batch = Batch::new();
         for (key, row) in rows.iter().filter_map(|(key, row)| Some((key, Row::decode(row).filter(may_be_held)?))) {
             latest = latest.max(Some(row.since));
+            Cid::from_sort_key(key).iter().for_each(|cid| ended::mark(&mut batch, cid, &row, row.since));
             batch.put(Table::Peer, [List::Held.prefix(), key].concat(), Vec::new());
         }
         store.write(batch)?;
@@ -104,6 +106,16 @@ pub fn remember(
     // The pins have the times of other clocks, which can be ahead.
     let after_pins = last_pin.map(|last| last.saturating_add(Duration::from_secs(1)));
     SINCE.set(store, Some(&now().max(after_pins.unwrap_or_default())))
+}
+
+/// Removes the rows of the table `peer`, except those about what the daemon has held.
+///
+/// # Errors
+/// When the store fails.
+pub fn remove_other_rows(store: &dyn Datastore) -> Result<(), StoreError> {
+    store.remove_range(Table::Peer, Bound::Unbounded, Bound::Excluded(KEYS[0]))?;
+    store.remove_range(Table::Peer, Bound::Included(KEYS[1]), Bound::Excluded(ended::KEYS[0]))?;
+    store.remove_range(Table::Peer, Bound::Included(ended::KEYS[1]), Bound::Unbounded)
 }
 
 pub(crate) fn replacements(store: &dyn Datastore) -> Result<BTreeSet<(Cid, Cid)>, StoreError> {

@@ -71,6 +71,8 @@ problem_kinds! {
     DaemonShared "daemon_shared" Degraded;
     /// An IPFS daemon reports a problem, such as a failed disk.
     DaemonWarning "daemon_warning" Degraded;
+    /// A version whose replacement has no copy is damaged, so its peer collects no garbage.
+    ReplacedDamaged "replaced_damaged" Degraded;
     /// A member is nearly full.
     NearlyFull "nearly_full" Degraded;
     /// A member has another pinset.

@@ -53,6 +53,12 @@ pub trait PinTracker: Component {
     /// failed and are retried later.
     fn pin_queue_len(&self) -> u64;
 
+    /// Whether it marks each copy that stops being whole, also if that happens while the peer is stopped. By default it does
+    /// not, and a garbage collection assumes that the daemon has had each pin of its peer.
+    fn marks_ended_copies(&self) -> bool {
+        false
+    }
+
     /// Whether the daemon has pinned these CIDs, as another peer needs to know before it drops its own copies. A CID
     /// counts as pinned only if it is also allocated to this peer. The answers are in the order of the CIDs.
     async fn holds(&self, cids: Vec<Cid>) -> Vec<Holding> {

@@ -2,24 +2,44 @@
 //! from content that it has never had, or that it has collected.
 //!
 //! ```text
-//! peer   "was-whole/" sort key   → since when it is not pinned, in seconds since 1970, as 8 bytes big-endian
+//! peer   "was-whole/" sort key   → since when it is not pinned, in seconds since 1970, as 8 bytes big-endian │ 1 if it is
+//!                                  known to have had several blocks
 //! ```
 
+use super::row::Row;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, Timestamp};
+use cluster_types::{Cid, Timestamp, TrackerStatus};
 use std::ops::Bound;
+
+/// The marks are from the first key to before the second. They outlive a cleanup.
+pub const KEYS: [&[u8]; 2] = [PREFIX, b"was-whole0"];
 
 const PREFIX: &[u8] = b"was-whole/";
 
-/// The next marks after this CID, each with its time. There are none at the end.
+/// The codec of blocks that have no links.
+const RAW: u64 = 0x55;
+
+/// The mark of a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mark {
+    /// Its root.
+    pub cid: Cid,
+    /// Since when it is not pinned.
+    pub since: Timestamp,
+    /// Whether it is known to have had more than its root. Otherwise it can have been whole only as a direct pin.
+    pub had_links: bool,
+}
+
+/// The next marks after this CID. There are none at the end.
 ///
 /// # Errors
 /// When the store cannot be read.
-pub fn page(store: &dyn DatastoreRead, after: Option<&Cid>, most: usize) -> Result<Vec<(Cid, Timestamp)>, StoreError> {
+pub fn page(store: &dyn DatastoreRead, after: Option<&Cid>, most: usize) -> Result<Vec<Mark>, StoreError> {
     let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(PREFIX.to_vec(), key)), most)?;
-    let marks = rows.iter().filter_map(|(key, secs)| {
+    let marks = rows.iter().filter_map(|(key, value)| {
         let cid = Cid::from_sort_key(key.strip_prefix(PREFIX)?).ok()?;
-        Some((cid, Timestamp::from_unix(secs.first_chunk().map_or(0, |secs| i64::from_be_bytes(*secs)), 0)))
+        let since = Timestamp::from_unix(value.first_chunk().map_or(0, |secs| i64::from_be_bytes(*secs)), 0);
+        Some(Mark { cid, since, had_links: value.get(8) == Some(&1) })
     });
     Ok(marks.collect())
 }
@@ -29,8 +49,12 @@ pub fn unmark(batch: &mut Batch, cid: &Cid) {
     batch.delete(Table::Peer, key(cid));
 }
 
-pub(super) fn mark(batch: &mut Batch, cid: &Cid, at: Timestamp) {
-    batch.put(Table::Peer, key(cid), at.unix_secs().to_be_bytes().to_vec());
+/// Marks a copy whose `last` row ends, if that says that it was whole, and it can have several blocks.
+pub fn mark(batch: &mut Batch, cid: &Cid, last: &Row, at: Timestamp) {
+    if last.status == TrackerStatus::PINNED && cid.codec() != RAW {
+        let had_links = last.size.is_some_and(|size| size.blocks > 1);
+        batch.put(Table::Peer, key(cid), [&at.unix_secs().to_be_bytes()[..], &[had_links.into()]].concat());
+    }
 }
 
 fn key(cid: &Cid) -> Vec<u8> {

@@ -203,9 +203,8 @@ pub fn replace(batch: &mut Batch, cid: &Cid, before: Option<&Row>, after: Option
         (true, false) => batch.delete(Table::Failed, sort_key.clone()),
         _ => {}
     }
-    let is_pinned = |row: &Row| row.status == TrackerStatus::PINNED;
-    if let Some(after) = after.filter(|after| before.is_some_and(is_pinned) && !is_pinned(after)) {
-        super::ended::mark(batch, cid, after.since);
+    if let Some((before, after)) = before.zip(after).filter(|(_, after)| after.status != TrackerStatus::PINNED) {
+        super::ended::mark(batch, cid, before, after.since);
     }
     match after {
         Some(row) => batch.put(Table::Status, sort_key, row.encode()),

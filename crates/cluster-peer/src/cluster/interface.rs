@@ -340,6 +340,7 @@ impl Reports for MainCluster {
         let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
         let mut problems = self.health.own_problems(self.check_ready(), &workers).await;
         problems.extend(self.pinset_problem());
+        problems.extend(self.replaced_problem().await);
         Ok(problems)
     }
 
@@ -381,6 +382,6 @@ impl GcRoots for MainCluster {
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
         Ok(self.is_pinset_back(time).await?
             && self.has_changes_of_all().await?
-            && self.has_content_of_own_pins().await?)
+            && self.orphans_of_own_pins().await?.is_none())
     }
 }

@@ -176,6 +176,8 @@ pub struct MainCluster {
     pins_indexed: Mutex<u64>,
     reads: SharedBlocking,
     overlaps: Mutex<Overlaps>,
+    /// A replaced version that lacked a block at the last check.
+    damaged_version: Mutex<Option<orphans::Orphans>>,
     /// Held while the rows of uploads are changed.
     noting_uploads: Mutex<()>,
     /// Removals of peers that cannot drain themselves.
@@ -245,6 +247,7 @@ impl MainCluster {
             own_drain,
             reads: SharedBlocking::default(),
             overlaps: Mutex::default(),
+            damaged_version: Mutex::default(),
             noting_uploads: Mutex::default(),
             pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),

@@ -115,7 +115,7 @@ impl MainCluster {
             tokio::task::yield_now().await;
         }
         if waiting.is_empty() {
-            self.find_orphans().await?.into_iter().for_each(|(_, cid)| count_waiting(&mut waiting, REASON, cid));
+            self.find_orphans().await?.into_iter().for_each(|it| count_waiting(&mut waiting, REASON, it.needed_by));
             self.unconfirmed_uploads().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UPLOADED, cid));
         }
         Ok(waiting)

@@ -3,15 +3,15 @@
 //! version.
 
 use super::MainCluster;
+use crate::former;
 use crate::usage::known;
 use cluster_component::PAGE_MAX;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_core::feed::trash::Trash;
 use cluster_core::pinset::replaced::Replacements;
-use cluster_core::tracker::ended;
+use cluster_core::tracker::ended::{self, Mark};
+use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::store::Batch;
-use cluster_types::trash::TrashQuery;
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinOptions, PinType};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,20 +21,59 @@ use std::time::Duration;
 /// Without a collection, a mark stays for this time. The record of a replacement can arrive after its unpin.
 const MARKED_FOR: Duration = Duration::from_secs(60 * 60);
 
-impl MainCluster {
-    /// Fails if this peer has [orphans](Self::find_orphans).
-    pub(super) async fn check_no_orphans(&self) -> Result<(), ClusterError> {
-        let Some((cid, needed_by)) = self.find_orphans().await? else { return Ok(()) };
-        Err(ClusterError::Invalid(format!(
-            "no peer has a copy of {cid}, and a block of it is missing, damaged or unreadable here, so its others can look \
-             like garbage: check the disk and its permissions, add the content again, or give it up by unpinning {needed_by}"
-        )))
+/// Content that was whole here and lacks a block now, and that has no copy.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Orphans {
+    cid: Cid,
+    /// Its pin, or the one that replaces it.
+    pub(super) needed_by: Cid,
+}
+
+impl Orphans {
+    fn is_replaced(self) -> bool {
+        self.cid != self.needed_by
     }
 
-    /// Some content that was whole here and lacks a block now, and that has no copy, with the pin that needs it. This forgets
-    /// what is not needed, because a collection can remove that.
-    pub(super) async fn find_orphans(&self) -> Result<Option<(Cid, Cid)>, ClusterError> {
-        let connector = &self.parts.connector;
+    fn text(self) -> String {
+        let Self { cid, needed_by } = self;
+        format!(
+            "no peer has a copy of {cid}, and a block of it is missing, damaged or unreadable here, so its others can look \
+             like garbage: check the disk and its permissions, add the content again, or give it up by unpinning {needed_by}"
+        )
+    }
+}
+
+impl MainCluster {
+    pub(super) async fn check_no_orphans(&self) -> Result<(), ClusterError> {
+        self.find_orphans().await?.map_or(Ok(()), |orphans| Err(ClusterError::Invalid(orphans.text())))
+    }
+
+    /// This forgets what is not needed, because a collection can remove that.
+    pub(super) async fn find_orphans(&self) -> Result<Option<Orphans>, ClusterError> {
+        match self.examine_marks(Duration::ZERO, |_| true).await? {
+            None if !self.parts.tracker.marks_ended_copies() => self.orphans_of_own_pins().await,
+            found => Ok(found),
+        }
+    }
+
+    /// Checks the replaced versions, which have no status and no scrub, and removes old marks. A peer can run for years
+    /// without a collection.
+    pub(super) async fn check_replaced(&self) -> Result<(), ClusterError> {
+        self.examine_marks(MARKED_FOR, Orphans::is_replaced).await.map(drop)
+    }
+
+    /// The damage to a replaced version that the last check has found, while that version is needed.
+    pub(super) async fn replaced_problem(&self) -> Option<Problem> {
+        let found = (*self.damaged_version.lock())?;
+        self.stored_pin(found.needed_by).await.ok()??;
+        let both = vec![found.cid, found.needed_by];
+        let is_needed = self.without_copy(both.clone()).await.map_or(true, |without| without == both);
+        is_needed
+            .then(|| Problem::new(ProblemKind::ReplacedDamaged, format!("no garbage is collected: {}", found.text())))
+    }
+
+    /// Reads the marked content that is needed and `chosen`. Forgets what is not needed, once its mark has this `age`.
+    async fn examine_marks(&self, age: Duration, chosen: fn(Orphans) -> bool) -> Result<Option<Orphans>, ClusterError> {
         let replacements = self.replacements()?;
         let mut awaited = Vec::new();
         for successors in Vec::from_iter(replacements.successors()).chunks(PAGE_MAX) {
@@ -44,41 +83,42 @@ impl MainCluster {
         }
         let replaced = blocking(|| self.replaced_by(awaited, &replacements))?;
         let mut after = None;
-        while let Some(needed) = self.next_needed(&mut after, &replaced, Duration::ZERO).await? {
+        let mut found = None;
+        while let Some(needed) = self.next_needed(&mut after, &replaced, age).await? {
             for pin in needed {
-                let has_no_pin = matches!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned) | Err(_));
-                if has_no_pin && connector.check_stored(&pin).await.is_err() {
-                    return Ok(Some((pin.cid, *replaced.get(&pin.cid).unwrap_or(&pin.cid))));
+                let orphans = Orphans { cid: pin.cid, needed_by: *replaced.get(&pin.cid).unwrap_or(&pin.cid) };
+                let is_news = found.is_none_or(|found: Orphans| !found.is_replaced() && orphans.is_replaced());
+                if is_news && chosen(orphans) && self.lacks_pin_and_block(&pin).await {
+                    found = Some(orphans);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        *self.damaged_version.lock() = found.filter(|found| found.is_replaced());
+        Ok(found)
+    }
+
+    /// For a peer that does not know what it has had: any of its pins counts, unless its content has never arrived.
+    pub(super) async fn orphans_of_own_pins(&self) -> Result<Option<Orphans>, ClusterError> {
+        let mut pages = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
+        while let Some(mut pins) = pages.try_next().await? {
+            blocking(|| {
+                pins.retain(|pin| can_have_orphans(pin) && known::was_complete(&*self.state, pin) != Ok(false))
+            });
+            let without_copy = self.without_copy(pins.iter().map(|pin| pin.cid).collect()).await?;
+            for pin in pins.iter().filter(|pin| without_copy.contains(&pin.cid)) {
+                if self.lacks_pin_and_block(pin).await {
+                    return Ok(Some(Orphans { cid: pin.cid, needed_by: pin.cid }));
                 }
             }
         }
         Ok(None)
     }
 
-    /// Removes the old marks of content that is not needed. A peer can run for years without a collection.
-    pub(super) async fn forget_ended_copies(&self, replacements: &Replacements) -> Result<(), ClusterError> {
-        let replaced = blocking(|| self.replaced_by(replacements.successors().collect(), replacements))?;
-        let mut after = None;
-        while self.next_needed(&mut after, &replaced, MARKED_FOR).await?.is_some() {
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    }
-
-    /// Whether each pin of this peer is complete here or at another peer, unless its content has never arrived. A node that
-    /// has lost its datastore does not know which blocks it has had.
-    pub(super) async fn has_content_of_own_pins(&self) -> Result<bool, ClusterError> {
-        let mut pages = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
-        while let Some(mut pins) = pages.try_next().await? {
-            blocking(|| pins.retain(|pin| known::was_complete(&*self.state, pin) != Ok(false)));
-            let without_copy = self.without_copy(pins.iter().map(|pin| pin.cid).collect()).await?;
-            for pin in pins.iter().filter(|pin| without_copy.contains(&pin.cid)) {
-                if self.parts.connector.check_stored(pin).await.is_err() {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
+    async fn lacks_pin_and_block(&self, pin: &Pin) -> bool {
+        let connector = &self.parts.connector;
+        matches!(connector.pin_ls_cid(pin).await, Ok(IpfsPinStatus::Unpinned) | Err(_))
+            && connector.check_stored(pin).await.is_err()
     }
 
     /// The versions that these pins replace, each with one of its successors.
@@ -91,7 +131,7 @@ impl MainCluster {
         Ok(replaced)
     }
 
-    /// Reads a page of the marks that have this age. Returns the content that is wanted and has no copy, and removes the other marks.
+    /// Reads a page of marks. Returns the content that is wanted and has no copy, and removes the other marks that have this age.
     async fn next_needed(
         &self,
         after: &mut Option<Cid>,
@@ -101,15 +141,23 @@ impl MainCluster {
         let store = &*self.parts.store;
         let now = self.parts.clock.now().wall;
         let marks = blocking(|| ended::page(store, after.as_ref(), PAGE_MAX))?;
-        *after = marks.last().map(|(cid, _)| *cid);
-        let cids = Vec::from_iter(marks.iter().filter(|(_, at)| now.saturating_since(*at) >= age).map(|(cid, _)| *cid));
-        let wanted = cids.iter().filter_map(|cid| self.wanted_content(*cid, replaced.contains_key(cid)).transpose());
+        *after = marks.last().map(|mark| mark.cid);
+        let wanted =
+            marks.iter().filter_map(|mark| self.wanted_content(mark, replaced.contains_key(&mark.cid)).transpose());
         let mut needed: Vec<Pin> = blocking(|| wanted.collect::<Result<_, _>>())?;
+        let wanted_cids = BTreeSet::from_iter(needed.iter().map(|pin| pin.cid));
         needed.retain(can_have_orphans);
         let without_copy = BTreeSet::from_iter(self.without_copy(needed.iter().map(|pin| pin.cid).collect()).await?);
         needed.retain(|pin| without_copy.contains(&pin.cid));
         let mut forgotten = Batch::new();
-        cids.iter().filter(|cid| !without_copy.contains(cid)).for_each(|cid| ended::unmark(&mut forgotten, cid));
+        // After a cleanup, their pins can still come back.
+        let cleaned_at = blocking(|| former::since(store))?;
+        let can_forget = |mark: &Mark| cleaned_at.is_none_or(|at| mark.since > at) || wanted_cids.contains(&mark.cid);
+        let ends = |mark: &&Mark| now.saturating_since(mark.since) >= age && !without_copy.contains(&mark.cid);
+        marks
+            .iter()
+            .filter(|mark| can_forget(mark) && ends(mark))
+            .for_each(|mark| ended::unmark(&mut forgotten, &mark.cid));
         // A collection must work on a full disk.
         if !forgotten.is_empty()
             && let Err(error) = blocking(|| store.write(forgotten))
@@ -119,21 +167,13 @@ impl MainCluster {
         Ok(after.map(|_| needed))
     }
 
-    /// The pin of a CID, or the last one of a replaced version, if its content was complete.
-    fn wanted_content(&self, cid: Cid, is_replaced: bool) -> Result<Option<Pin>, ClusterError> {
-        if let Some(pin) = self.state.get(&cid)? {
-            // It can have been whole only as a direct pin.
-            return Ok(known::was_complete(&*self.state, &pin)?.then_some(pin));
+    /// The pin of marked content, or one for a replaced version, if more than its root was whole.
+    fn wanted_content(&self, mark: &Mark, is_replaced: bool) -> Result<Option<Pin>, ClusterError> {
+        if let Some(pin) = self.state.get(&mark.cid)? {
+            return Ok((mark.had_links || known::was_complete(&*self.state, &pin)?).then_some(pin));
         }
-        if !is_replaced {
-            return Ok(None);
-        }
-        let store = &*self.parts.store;
-        let mut query = TrashQuery::default();
-        query.cid = Some(cid);
-        let removed = Trash::load(store)?.find(store, &mut query)?.into_iter().flatten().next();
-        let last = removed.map_or_else(|| Pin::new(cid, PinOptions::default()), |removed| removed.pin);
-        Ok(known::record(&*self.state, &last)?.map(|_| last))
+        let pin = Pin::new(mark.cid, PinOptions::default());
+        Ok((is_replaced && (mark.had_links || known::record(&*self.state, &pin)?.is_some())).then_some(pin))
     }
 }
 

@@ -17,6 +17,10 @@ use cluster_core::pinset::replaced::{self, Replacements};
 use cluster_types::copies::Counting;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause after a check of the replaced versions is at least this many times as long as that.
+const PAUSE_PER_CHECK: u32 = 50;
 
 impl MainCluster {
     /// Returns the new request.
@@ -115,22 +119,36 @@ impl MainCluster {
 
     pub(super) fn start_ending_replacements(self: &Arc<Self>, tasks: &TaskScope) {
         let retries = Backoff::fixed(self.config.state_sync_interval.get());
-        tasks.spawn_worker("cluster-replaced", &self.parts.clock, retries, Box::new(Ending(Arc::clone(self))));
+        tasks.spawn_worker(
+            "cluster-replaced",
+            &self.parts.clock,
+            retries,
+            Box::new(Ending { cluster: Arc::clone(self), next_check: Duration::ZERO }),
+        );
     }
 }
 
-struct Ending(Arc<MainCluster>);
+struct Ending {
+    cluster: Arc<MainCluster>,
+    /// When the replaced versions are read again, by the steady clock.
+    next_check: Duration,
+}
 
 #[async_trait]
 impl Worker for Ending {
     async fn wait(&mut self) {
-        sleep(&*self.0.parts.clock, self.0.config.state_sync_interval.get()).await;
+        sleep(&*self.cluster.parts.clock, self.cluster.config.state_sync_interval.get()).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        let cluster = &*self.0;
+        let cluster = &*self.cluster;
+        let now = || cluster.parts.clock.now().mono;
+        let begun = now();
+        if begun >= self.next_check {
+            cluster.check_replaced().await?;
+            self.next_check = now() + (now() - begun) * PAUSE_PER_CHECK;
+        }
         let replacements = cluster.replacements()?;
-        cluster.forget_ended_copies(&replacements).await?;
         if replacements.successors().next().is_none() {
             return Ok(Step::Done);
         }

@@ -619,6 +619,10 @@ impl PinTracker for TrackerComponent {
         self.0.count_surplus()
     }
 
+    fn marks_ended_copies(&self) -> bool {
+        self.0.memory == Memory::Kept
+    }
+
     fn pin_queue_len(&self) -> u64 {
         if self.0.driven().rows.is_queue_empty() == Ok(true) {
             return 0;

@@ -5,7 +5,7 @@ use super::embedded::file;
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use super::replacements::moving;
-use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _};
+use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
@@ -201,17 +201,25 @@ fn sim_nothing_is_collected_or_drained_while_a_replaced_version_lacks_its_root()
     };
 
     damage_root(0);
+    world.cluster.run(700);
+    let is_reported = || {
+        let problems = world.cluster.ask(0, |c| async move { c.own_problems().await }).expect("an answer");
+        problems.iter().any(|problem| problem.kind == cluster_types::problem::ProblemKind::ReplacedDamaged)
+    };
+    assert!(is_reported());
     assert_eq!([0, 1].map(collects), [false, true]);
     assert!(!drains(&world.cluster));
 
     store(&world.cluster, 0, file(0).split_off(file(0).len() - 1));
     assert_eq!(world.kept(), [true, false]);
+    assert!(!is_reported());
 }
 
 #[test]
 fn sim_a_peer_forgets_an_unpinned_copy_also_without_a_collection() {
     let cluster = Cluster::of(1, &setup(-1, -1));
-    let removed = cluster.pin(0, 1).cid;
+    let removed = root(0);
+    cluster.ask(0, move |c| async move { c.pin(Pin::new(removed, PinOptions::default())).await }).expect("pinned");
     cluster.run(30);
     cluster.ask(0, move |c| async move { c.unpin(&removed).await }).expect("unpinned");
     let marks_after = |secs| {

@@ -61,7 +61,6 @@ fn proc_nothing_is_collected_while_a_pin_that_a_kubo_has_lost_lacks_its_root() {
     let (_place, peer) = peer_of(&kubo, "720h");
     let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
     let leaf = kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"));
-    until(&peer, &["du"], |largest| largest.contains(&cid));
     assert!(kubo.ask(&["pin", "rm", &cid]).contains("unpinned"));
     fs::remove_file(kubo.file_of(&cid)).expect("removed");
     assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 1, "the first refusal must not end the protection");
@@ -86,4 +85,31 @@ fn proc_the_scrub_continues_after_a_copy_at_a_kubo_that_it_cannot_hash() {
     fs::write(kubo.file_of(&cid), "rot").expect("written");
 
     until_damaged(&peer, &cid);
+}
+
+#[test]
+fn proc_nothing_is_collected_if_a_kubo_has_lost_a_pin_and_its_root_and_the_tracker_its_index() {
+    for is_imported in [true, false] {
+        let Some(kubo) = RealKubo::start("none") else { return };
+        let (place, mut peer) = peer_of(&kubo, "720h");
+        let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
+        let leaf = kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"));
+        until(&peer, &["du"], |largest| largest.contains(&cid));
+        peer.stop();
+        assert!(kubo.ask(&["pin", "rm", &cid]).contains("unpinned"));
+        fs::remove_file(kubo.file_of(&cid)).expect("removed");
+        if is_imported {
+            for args in [["export", "-f"], ["import", "--force"]] {
+                let mut state = crate::peer::service();
+                state.arg("-c").arg(place.path()).arg("state").args(args).arg(place.path().join("pins.json"));
+                assert!(state.output().expect("it runs").status.success());
+            }
+        } else {
+            place.configure(&[], |file| file["pin_tracker"] = json!({"maptracker": {}}));
+        }
+
+        let gc = place.start().ctl(&["ipfs", "gc"]);
+
+        assert!(gc.code == 1 && gc.stdout.contains("can look like garbage") && leaf.exists(), "{gc:?}");
+    }
 }
