@@ -38,7 +38,11 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
         );
     }
     mounts::check_datastore(folder, &configuration.datastore.folder)?;
+    let is_lost = !path.exists() && mounts::is_noted(folder, &configuration.datastore.folder);
     let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
+    if is_lost {
+        cluster_peer::former::note_loss(&store)?;
+    }
     mounts::note_datastore(folder, &configuration.datastore.folder);
     if !store.emptied().is_empty() {
         store.emptied().iter().try_for_each(|table| begin_rebuild(&store, *table))?;

@@ -50,7 +50,7 @@ pub(crate) fn note_datastore(folder: &Folder, store: &str) {
     }
 }
 
-fn is_noted(folder: &Folder, store: &str) -> bool {
+pub(crate) fn is_noted(folder: &Folder, store: &str) -> bool {
     fs::read_to_string(folder.path().join(NOTE)).is_ok_and(|noted| noted.strip_suffix('\n') == Some(store))
 }
 

@@ -113,3 +113,18 @@ fn proc_nothing_is_collected_if_a_kubo_has_lost_a_pin_and_its_root_and_the_track
         assert!(gc.code == 1 && gc.stdout.contains("can look like garbage") && leaf.exists(), "{gc:?}");
     }
 }
+
+#[test]
+fn proc_a_peer_that_has_lost_its_datastore_is_not_ok_while_only_its_kubo_has_pins() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, mut peer) = peer_of(&kubo, "720h");
+    pin(&peer, &kubo, &[], b"only copy");
+    peer.stop();
+    fs::remove_dir_all(place.path().join("fjall")).expect("removed");
+
+    let peer = place.start();
+
+    until(&peer, &["health"], |health| health.starts_with("degraded") && health.contains("has lost its datastore"));
+    pin(&peer, &kubo, &[], b"only copy");
+    until(&peer, &["health"], |health| health.starts_with("ok"));
+}
