@@ -92,8 +92,8 @@ impl MainCluster {
         (entry, name.following.next_time(&known, self.parts.clock.now().wall))
     }
 
-    /// Gives versions at least these terms, and exactly this `keep`, if there is one. Returns false if the change is full
-    /// before all have them.
+    /// Gives versions at least these terms. Returns false if the change is full before all have them. As far as there is room,
+    /// they also get exactly this `keep`: callers that waited for that too could undo each other's changes for ever.
     pub(super) async fn raise_versions(
         &self,
         name: &mut Name,
@@ -102,7 +102,8 @@ impl MainCluster {
         keep: Option<u32>,
     ) -> Result<bool, ClusterError> {
         let owner = Owner::followed(&name.path);
-        let mut bytes = 0;
+        let mut raised_bytes = 0;
+        let mut lowered_bytes = 0;
         for version in versions {
             let before = &name.requests[&version.cid];
             let mut after = before.clone();
@@ -110,16 +111,19 @@ impl MainCluster {
             let Some(request) = after.by_owner.get_mut(&owner) else { continue };
             let unchanged = request.clone();
             terms.raise(request, &name.path);
+            let is_raised = *request != unchanged;
             if let Some((entry, keep)) = Followed::of(&request.options, &name.path).zip(keep) {
                 Followed { keep, ..entry }.set(&mut request.options, &name.path);
             }
-            if *request == unchanged {
-                continue;
-            }
-            if bytes > REWRITTEN_BYTES_MAX {
+            let bytes = if is_raised { &mut raised_bytes } else { &mut lowered_bytes };
+            let is_full = *bytes > REWRITTEN_BYTES_MAX;
+            if is_full && is_raised {
                 return Ok(false);
             }
-            bytes += request.to_proto().len();
+            if is_full || *request == unchanged {
+                continue;
+            }
+            *bytes += request.to_proto().len();
             let request = Pin { allocations: before.allocations.clone(), ..request.clone() };
             if after.pin().as_ref().map(copies) != before.pin().as_ref().map(copies) {
                 after.allocations = self.allocate_with(&request, before, &after).await?;

@@ -169,13 +169,34 @@ fn a_start_at_an_earlier_build_outlasts_its_version() {
 fn a_start_renews_earlier_versions_that_do_not_fit_into_one_change() {
     let cluster = Cluster::of(1, &setup(-1, -1));
     for item in 1..=6 {
-        let mut options = if item < 6 { cluster.expiring_in(9_000) } else { PinOptions::default() };
-        options.metadata = Some([("notes".into(), "x".repeat(400_000))].into());
-        Followed { keep: 9, ..Followed::default() }.set(&mut options, PATH);
+        let options = large(9, if item < 6 { cluster.expiring_in(9_000) } else { PinOptions::default() });
         point(&cluster, &[0], item);
         cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
     }
 
     let expiries = Vec::from_iter((1..=6).map(|item| cluster.stored(0, item).expect("pinned").options.expire_at));
     assert_eq!(expiries, [Timestamp::ZERO; 6]);
+}
+
+#[test]
+fn two_starts_at_once_end_although_the_versions_do_not_fit_into_one_change() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    for item in 1..=6 {
+        point(&cluster, &[0], item);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, large(9, PinOptions::default())).await }).expect("pinned");
+    }
+
+    let both = cluster.ask(0, |c| async move {
+        let start = |keep| c.pin_path(PATH, large(keep, PinOptions::default()));
+        futures::try_join!(start(20), start(30))
+    });
+
+    assert_eq!(both.map(drop), Ok(()));
+}
+
+/// Three versions with these options fill a change.
+fn large(keep: u32, mut options: PinOptions) -> PinOptions {
+    options.metadata = Some([("notes".into(), "x".repeat(400_000))].into());
+    Followed { keep, ..Followed::default() }.set(&mut options, PATH);
+    options
 }
