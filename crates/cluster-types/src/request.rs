@@ -73,11 +73,17 @@ impl Owner {
         self.0.starts_with(KEY_PREFIX)
     }
 
+    /// Whether it is the owner of [restored versions](Self::restored).
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        self.0.starts_with(RESTORED)
+    }
+
     /// Whether pinning the CID again replaces its request: that of the shared owner, of an uploader, or of a restored
     /// version.
     #[must_use]
     pub fn is_replaceable(&self) -> bool {
-        self.0.is_empty() || self.0.starts_with(UPLOADER) || self.0.starts_with(RESTORED)
+        self.0.is_empty() || self.0.starts_with(UPLOADER) || self.is_restored()
     }
 
     /// The owner with this stored form.

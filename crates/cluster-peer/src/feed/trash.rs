@@ -112,15 +112,14 @@ fn is_earlier(theirs: &Removed, own: &Removed) -> bool {
     theirs.pin.timestamp < own.pin.timestamp && theirs.removed_at.trunc_secs() <= own.pin.timestamp
 }
 
-/// Whether its owner has a request again. A version can also be back as an ordinary pin: one that was made since, or that
-/// lacks nothing of it.
-fn is_back(Removed { owner, pin, removed_at, .. }: &Removed, now: &Requests) -> bool {
-    let stands_for_it = |ordinary: &Pin| {
-        let mut raised = ordinary.clone();
+/// Whether its owner has a request again. Those of a followed name and of its restored versions can come from a lookup or
+/// another restore, so they count only if they lack nothing of it.
+fn is_back(Removed { owner, pin, .. }: &Removed, now: &Requests) -> bool {
+    let stands_for_it = |other: &Owner, request: &Pin| {
+        let mut raised = request.clone();
         requests::raise(&mut raised, pin);
-        raised == *ordinary || ordinary.timestamp >= *removed_at
+        raised == *request || !other.is_followed() && !other.is_restored()
     };
-    let mut ordinary =
-        Followed::all(&pin.options).filter_map(|(path, _)| now.by_owner.get(&follow::ordinary_owner(pin, path)));
-    now.by_owner.contains_key(owner) || ordinary.any(stands_for_it)
+    let ordinary = Followed::all(&pin.options).map(|(path, _)| follow::ordinary_owner(pin, path));
+    ordinary.chain([owner.clone()]).any(|other| now.by_owner.get(&other).is_some_and(|it| stands_for_it(&other, it)))
 }

@@ -119,14 +119,18 @@ impl MainCluster {
         answers: &Answers,
     ) -> Result<Change<Outcome<Restoring>>, ClusterError> {
         let cid = request.pin.cid;
-        let mut planned = request.clone();
+        // Its request stands for all that was restored of a name, in any order.
+        let purpose = if request.owner.is_restored() { Purpose::Extend } else { request.purpose };
+        let mut planned = Restoring { purpose, ..request.clone() };
         let mut change = Change::none(());
         for (path, followed) in request.names() {
             let mut name = self.read_name(path)?;
             let later = name.versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = name.versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             match answers.get(path) {
-                _ if name.version(cid).is_some_and(|(_, entry)| *entry == followed) => {}
+                _ if name.version(cid).is_some_and(|(_, entry)| *entry == followed) => {
+                    planned.purpose = if source == Source::Trash { Purpose::Extend } else { purpose };
+                }
                 _ if source == Source::Outside && name.following.is_inherited() && !is_superseded => {
                     name.record(name.following.import(cid));
                 }

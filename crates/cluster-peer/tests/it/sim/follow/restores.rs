@@ -405,3 +405,41 @@ fn a_version_is_in_the_trash_although_an_earlier_restore_of_it_is_pinned_for_a_s
 
     assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
 }
+
+#[test]
+fn a_version_and_its_earlier_restore_come_back_with_the_longer_life_in_either_order() {
+    for purpose in [Purpose::Missing, Purpose::Verbatim] {
+        for is_version_lasting in [false, true] {
+            let cluster = following();
+            let pin = |lasts| Pin::new(cid(2), if lasts { PinOptions::default() } else { cluster.expiring_in(9_000) });
+            let mut version = pin(is_version_lasting);
+            Followed::default().set(&mut version.options, PATH);
+            let by_owner = [(Owner::followed(PATH), version), (Owner::restored(PATH), pin(!is_version_lasting))].into();
+            let line = cluster_types::Requests { by_owner, allocations: Vec::new() };
+
+            cluster.ask(0, move |c| async move { c.import(line, purpose).await }).expect("imported");
+
+            assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO, "{purpose:?}");
+        }
+    }
+}
+
+#[test]
+fn a_removed_version_can_be_restored_after_a_lookup_has_pinned_it_for_a_shorter_time() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    let mut options = cluster.expiring_in(9_000);
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    point(&cluster, &[0, 1], 1);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    point(&cluster, &[0, 1], 2);
+    assert_eq!(pinned(&cluster), [1, 2]);
+    let mut change = PinChange::default();
+    change.expire_at = Some(Timestamp::ZERO);
+    cluster.ask(0, |c| async move { c.pin_set(cid(2), change).await }).expect("changed");
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    restore(&cluster, 2);
+
+    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
+}
