@@ -5,6 +5,7 @@
 //! follow/HASH/on/PEER            a client of this peer has asked to follow the name: the origin of its version. It can
 //!                                also be stored without the peer
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
+//! follow/HASH/ended              a client has unpinned the last version that its peer had. It counts while none is `made`
 //! follow/HASH/started/PEER       how often clients of this peer have asked to follow it. It is written with `on`, and stays
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
@@ -110,12 +111,15 @@ impl Following {
     /// earlier build.
     #[must_use]
     pub fn is_inherited(&self) -> bool {
-        self.starts().next().is_none() && !self.records.contains_key(&self.key("off"))
+        self.starts().next().is_none() && ["off", "ended"].iter().all(|name| self.below(name).next().is_none())
     }
 
     /// Whether a client has stopped the name.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
+        if self.records.contains_key(&self.key("ended")) && self.below("made/").next().is_none() {
+            return true;
+        }
         let Some(off) = self.records.get(&self.key("off")) else { return false };
         let seen = origins(off);
         let has_ended = |on: Origin| seen.iter().any(|seen| seen.is_same_or_after(&on));
@@ -270,7 +274,8 @@ impl Following {
         let cause = self.key(&format!("{CAUSE}{}/{count}", origin.peer));
         let others = self.starts().chain(self.below(CAUSE)).map(|(key, _)| key.clone());
         let others = others.filter(|key| *key != own && *key != cause);
-        let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
+        let removed =
+            Vec::from_iter(others.chain([self.key("off"), self.key("ended")]).map(|key| Edit::Record(key, None)));
         let written = vec![
             Edit::Record(own, Some(origin.line().into())),
             Edit::Record(self.key(&started), Some(count.to_string().into())),
@@ -288,6 +293,12 @@ impl Following {
         let removed = keys.map(|key| Edit::Record(key, None));
         let last = self.note_removed(seen);
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).chain(last).collect()
+    }
+
+    /// The edits with which a client unpins the last version. If another peer has made one meanwhile, it was not the last.
+    #[must_use]
+    pub fn end(&self) -> Vec<Edit> {
+        vec![Edit::Record(self.key("ended"), Some(vec![1])), Edit::Record(self.key("plain"), None)]
     }
 
     /// The edits with which a peer makes a version. They also remove its records for CIDs that no `current` version has.
@@ -312,10 +323,18 @@ impl Following {
         made.chain(imported).map(|key| Edit::Record(key, None)).collect()
     }
 
-    /// The same, if a client or an expiry removes a version.
+    /// The same, if a client or an expiry removes a version. Its CID can also have been earlier ones.
     #[must_use]
     pub fn forget_entry(&self, version: Version) -> Vec<Edit> {
-        [self.forget(&[version]), self.note_removed(&[version])].concat()
+        let made = self.key("made/");
+        let is_earlier = |key: &&String| {
+            let (number, rest) = key[made.len()..].split_once('/').unwrap_or_default();
+            number.parse().is_ok_and(|number: u64| number < version.number)
+                && rest.starts_with(&version.cid.to_string())
+        };
+        let earlier = self.below("made/").map(|(key, _)| key).filter(is_earlier);
+        let earlier = earlier.map(|key| Edit::Record(key.clone(), None)).collect();
+        [earlier, self.forget(&[version]), self.note_removed(&[version])].concat()
     }
 
     fn highest(&self, name: &str) -> u64 {

@@ -33,8 +33,13 @@ impl Terms {
     /// The terms that the name has given a version, whatever a client has changed since.
     #[must_use]
     pub fn given_to(request: &Pin, path: &str, followed: &Followed) -> Self {
-        let entry = request.options.metadata.as_ref().and_then(|all| all.get(&format!("{KEY_PREFIX}{path}")));
-        entry.and_then(|entry| Self::parse(entry.as_bytes())).unwrap_or_else(|| Self::of(request, followed))
+        Self::remembered(request, path).unwrap_or_else(|| Self::of(request, followed))
+    }
+
+    /// The same, only if a client has changed them.
+    #[must_use]
+    pub fn remembered(request: &Pin, path: &str) -> Option<Self> {
+        Self::parse(request.options.metadata.as_ref()?.get(&format!("{KEY_PREFIX}{path}"))?.as_bytes())
     }
 
     /// Call this before a client changes the terms of a request. If that is a version, its entry keeps the present ones:

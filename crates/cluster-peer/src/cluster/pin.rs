@@ -212,7 +212,7 @@ impl MainCluster {
         let decide = |requests: Requests| async move {
             requests.pin().as_ref().map_or(Ok(()), check)?;
             let mut change = self.decide_unpin(&requests).await?;
-            self.end_versions(&mut change, &requests, &Requests::default(), IfLast::Stop).await?;
+            self.end_versions(&mut change, &requests, &Requests::default(), IfLast::End).await?;
             Ok(change)
         };
         let pin = self.pin_log.change(cid, decide).await?;

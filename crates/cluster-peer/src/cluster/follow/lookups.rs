@@ -11,6 +11,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
 use cluster_core::pinset::following::Version;
+use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
@@ -138,8 +139,10 @@ impl MainCluster {
 
     /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
     async fn remove_late(&self, seen: &Name) -> Result<bool, ClusterError> {
-        let (mut late, others): (Vec<Version>, _) =
-            seen.identities().into_iter().partition(|it| seen.following.was_made(*it));
+        // The change of a client wins against a removal that has not seen it.
+        let is_unchanged = |cid| seen.version(cid).is_some_and(|(pin, _)| Terms::remembered(pin, &seen.path).is_none());
+        let is_late = |version: &Version| seen.following.was_made(*version) && is_unchanged(version.cid);
+        let (mut late, others): (Vec<Version>, _) = seen.identities().into_iter().partition(is_late);
         let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
         late.retain(|version| confirmed.contains(&version.cid));
         self.remove_unless_changed(seen, &late).await.map(|()| !others.is_empty())

@@ -22,8 +22,8 @@ use name::Name;
 /// What becomes of a name that loses its last version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IfLast {
-    /// It is stopped, which also ends the versions that other peers make meanwhile.
-    Stop,
+    /// It is not followed any more, also if `state import` brings versions back.
+    End,
     /// It goes on if it gets another version.
     Leave,
 }
@@ -95,17 +95,15 @@ impl MainCluster {
     ) -> Result<(), ClusterError> {
         for path in &follow::names(before) - &follow::names(after) {
             let Some((pin, entry)) = follow::version(before, path) else { continue };
-            let stops = |name: &Name| if_last == IfLast::Stop && name.requests.keys().all(|cid| *cid == pin.cid);
             self.followed.note(&pin);
-            if stops(&self.read_name(path)?) {
-                Box::pin(self.find_versions()).await?;
-            }
             let mut name = self.read_name(path)?;
-            let version = Version::of(&pin, &entry);
             name.adopt_terms();
-            name.record(name.following.forget_entry(version));
-            if stops(&name) {
-                name.record(name.following.stop(&[version]));
+            name.record(name.following.forget_entry(Version::of(&pin, &entry)));
+            if if_last == IfLast::End && name.versions.len() == 1 {
+                Box::pin(self.find_versions()).await?;
+                if self.read_name(path)?.versions.len() == 1 {
+                    name.record(name.following.end());
+                }
             }
             change.add(name.change);
         }

@@ -162,7 +162,7 @@ fn a_peer_that_has_missed_the_start_of_a_name_does_not_unpin_its_content() {
 }
 
 #[test]
-fn a_peer_that_was_cut_off_does_not_follow_a_removed_name_again() {
+fn a_version_of_a_peer_that_was_cut_off_ends_with_its_name_and_not_with_another_version() {
     for is_by_cid in [false, true] {
         let cluster = following();
         cluster.run(5);
@@ -177,8 +177,25 @@ fn a_peer_that_was_cut_off_does_not_follow_a_removed_name_again() {
         cluster.net.heal();
         point(&cluster, &[0, 1, 2], 3);
 
-        assert_eq!(pinned(&cluster), [0_u8; 0]);
+        assert_eq!(pinned(&cluster), if is_by_cid { vec![3] } else { Vec::new() });
     }
+}
+
+#[test]
+fn a_version_that_a_client_has_renewed_outlives_a_stop_that_has_not_seen_it() {
+    let cluster = following();
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.ask(2, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    point(&cluster, &[0, 1], 2);
+    cluster.run(180);
+    let mut change = PinChange::default();
+    change.expire_at = Some(Timestamp::ZERO);
+    cluster.ask(0, |c| async move { c.pin_set(cid(2), change).await }).expect("changed");
+
+    cluster.net.heal();
+
+    assert_eq!(pinned(&cluster), [2]);
 }
 
 #[test]
