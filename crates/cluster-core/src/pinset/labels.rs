@@ -57,7 +57,9 @@ pub fn has_missed(version: &Pin, start: &Pin, path: &str) -> bool {
     is_late && !are_same(version, start) && are_same(version, &given_to(version, path))
 }
 
-pub(super) fn are_same(one: &Pin, other: &Pin) -> bool {
+/// Whether two pins have the same labels.
+#[must_use]
+pub fn are_same(one: &Pin, other: &Pin) -> bool {
     only_labels(one) == only_labels(other)
 }
 

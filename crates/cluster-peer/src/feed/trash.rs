@@ -7,7 +7,7 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash::{self, Trash};
-use cluster_core::pinset::{follow, requests};
+use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Removed, TrashQuery};
@@ -30,7 +30,13 @@ impl Feed {
             loop {
                 match blocking(|| this.next_removed(&mut query))? {
                     Some(page) if page.is_empty() => tokio::task::yield_now().await,
-                    Some(page) => return Ok(Some((this.with_missed_changes(page).await?, (this, query)))),
+                    Some(page) => {
+                        let mut page = this.with_missed_changes(page).await?;
+                        blocking(|| page.retain(|removed| !is_of_name(&removed.owner) || !this.is_back(removed)));
+                        if !page.is_empty() {
+                            return Ok(Some((page, (this, query))));
+                        }
+                    }
                     None => return Ok(None),
                 }
             }
@@ -52,9 +58,14 @@ impl Feed {
 
     fn next_removed(&self, query: &mut TrashQuery) -> Result<Option<Vec<Removed>>, ClusterError> {
         let Some(mut page) = Trash::load(&*self.store)?.find(&*self.store, query)? else { return Ok(None) };
-        let is_back = |removed: &Removed| self.state.requests(&removed.pin.cid).is_ok_and(|now| is_back(removed, &now));
+        // For the others, that depends on the terms that the members have seen.
+        let is_back = |removed: &Removed| !is_of_name(&removed.owner) && self.is_back(removed);
         page.retain(|removed| matches!(removed.pin.kind, PinType::Data | PinType::Meta) && !is_back(removed));
         Ok(Some(page))
+    }
+
+    fn is_back(&self, removed: &Removed) -> bool {
+        self.state.requests(&removed.pin.cid).is_ok_and(|now| is_back(removed, &now))
     }
 
     /// A merge or a snapshot can have brought this peer a removal without the changes before it. So each request gets
@@ -118,8 +129,13 @@ fn is_back(Removed { owner, pin, .. }: &Removed, now: &Requests) -> bool {
     let stands_for_it = |other: &Owner, request: &Pin| {
         let mut raised = request.clone();
         requests::raise(&mut raised, pin);
-        raised == *request || !other.is_followed() && !other.is_restored()
+        let has_labels = other != owner || request.timestamp == pin.timestamp || labels::are_same(request, pin);
+        raised == *request && has_labels || !is_of_name(other)
     };
     let ordinary = Followed::all(&pin.options).map(|(path, _)| follow::ordinary_owner(pin, path));
     ordinary.chain([owner.clone()]).any(|other| now.by_owner.get(&other).is_some_and(|it| stands_for_it(&other, it)))
+}
+
+fn is_of_name(owner: &Owner) -> bool {
+    owner.is_followed() || owner.is_restored()
 }

@@ -3,13 +3,15 @@
 
 use super::name::Name;
 use crate::cluster::MainCluster;
+use crate::cluster::pin::invalid;
+use crate::cluster::requests::copies;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, Pin, Purpose, Requests};
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::collections::BTreeMap;
 
 /// Where a restored request comes from.
@@ -30,6 +32,16 @@ pub(in crate::cluster) struct Restoring {
 }
 
 impl Restoring {
+    /// For the request of a restored version. Another version with this content can have become that since, also in the same
+    /// restore. In either order, the result has the terms of both, and the labels of this one.
+    fn with_later_restores(mut self, existing: &Requests, source: Source) -> Self {
+        let Some(own) = existing.by_owner.get(&self.owner) else { return self };
+        let replaces =
+            source == Source::Trash || self.purpose == Purpose::Verbatim || self.pin.timestamp < own.timestamp;
+        requests::raise(&mut self.pin, own);
+        Self { purpose: if replaces { Purpose::Verbatim } else { Purpose::Extend }, ..self }
+    }
+
     fn names(&self) -> impl Iterator<Item = (&str, Followed)> {
         Followed::all(&self.pin.options).filter(|_| self.owner.is_followed() || self.owner == Owner::SHARED)
     }
@@ -37,6 +49,13 @@ impl Restoring {
 
 /// What names resolve to, if anything.
 type Answers = BTreeMap<String, Option<Cid>>;
+
+struct Restored {
+    owners: Vec<Owner>,
+    requests: Requests,
+    /// About the requests that were refused.
+    failure: Option<ClusterError>,
+}
 
 enum Outcome<T> {
     Decided(T),
@@ -60,7 +79,8 @@ impl MainCluster {
         }
     }
 
-    /// Returns the owner that has got each request, and all requests for their CID.
+    /// Returns the owner that has got each request, and all requests for their CID. If one is refused, the others
+    /// are still set.
     pub(in crate::cluster) async fn log_restoring(
         &self,
         cid: Cid,
@@ -72,7 +92,10 @@ impl MainCluster {
         loop {
             let decide = |[before]: [Requests; 1]| self.decide_restoring(all, source, &answers, before);
             match self.pin_log.change_all([cid], &names, decide).await? {
-                Outcome::Decided((owners, logged)) => return Ok((owners, self.noted(logged))),
+                Outcome::Decided(Restored { owners, requests, failure }) => {
+                    let logged = self.noted(requests);
+                    return failure.map_or(Ok((owners, logged)), Err);
+                }
                 Outcome::Unresolved(path) => self.add_answer(&mut answers, path).await,
             }
         }
@@ -89,26 +112,59 @@ impl MainCluster {
         source: Source,
         answers: &Answers,
         before: Requests,
-    ) -> Result<Change<Outcome<(Vec<Owner>, Requests)>>, ClusterError> {
+    ) -> Result<Change<Outcome<Restored>>, ClusterError> {
         let mut change = Change::none(());
         let mut owners = Vec::new();
+        let mut failure = None;
         let mut after = before.clone();
         before.by_owner.values().for_each(|request| self.followed.note(request));
+        // The requests of users do not depend on each other, and a CID can have thousands.
+        let is_wide = all.len() > 1 && before.by_owner.values().all(|request| request.kind == PinType::Data);
         for request in all {
-            let Restoring { owner, pin, purpose } = match change.add(self.plan_restoring(request, source, answers)?) {
+            let mut records = Change::none(());
+            let planned = match records.add(self.plan_restoring(request, source, answers)?) {
                 Outcome::Decided(planned) => planned,
                 Outcome::Unresolved(path) => return Ok(Change::none(Outcome::Unresolved(path))),
             };
-            let replaces = requests::replaces(&pin, purpose);
-            after = self.with_request(&owner, pin, purpose, replaces, &after).await?;
-            owners.push(owner);
-            // A CID can have thousands.
+            let planned =
+                if request.owner.is_restored() { planned.with_later_restores(&after, source) } else { planned };
+            let owner = planned.owner.clone();
+            match self.restore_into(&mut after, planned, is_wide && owner.user_name().is_some()).await {
+                Ok(()) => {
+                    change.add(records);
+                    owners.push(owner);
+                }
+                Err(error) if all.len() == 1 => return Err(error),
+                Err(error) => failure = failure.or(Some((owner, error))),
+            }
             tokio::task::coop::consume_budget().await;
         }
-        let pin = after.pin().ok_or(ClusterError::NotPinned)?;
-        let edits = requests::edits(pin.cid, &before, &after, &owners);
-        change.add(Change::pinning(pin, edits, ()));
-        Ok(change.map(|()| Outcome::Decided((owners, after))))
+        let failure = failure.map(|(owner, error)| {
+            let count = format!("{} of {} requests were not restored", all.len() - owners.len(), all.len());
+            ClusterError::Invalid(format!("{count}, such as that of {:?}: {error}", owner.as_str()))
+        });
+        let most = owners.iter().filter_map(|owner| after.by_owner.get(owner)).max_by_key(|request| copies(request));
+        let Some(most) = most.cloned() else { return Err(failure.unwrap_or(ClusterError::NotPinned)) };
+        if is_wide {
+            requests::check_size(&after).map_err(invalid)?;
+            after.allocations = self.allocate_with(&most, &before, &after).await?;
+        }
+        let edits = requests::edits(most.cid, &before, &after, &owners);
+        change.add(Change::pinning(after.pin().unwrap_or(most), edits, ()));
+        Ok(change.map(|()| Outcome::Decided(Restored { owners, requests: after, failure })))
+    }
+
+    /// Sets a request. If it is checked `alone`, the caller must check the size of all, and choose their peers.
+    async fn restore_into(&self, all: &mut Requests, request: Restoring, alone: bool) -> Result<(), ClusterError> {
+        let Restoring { owner, pin, purpose } = request;
+        let replaces = requests::replaces(&pin, purpose);
+        if !alone {
+            return self.with_request(&owner, pin, purpose, replaces, all).await.map(|after| *all = after);
+        }
+        let by_owner = all.by_owner.get(&owner).map(|own| (owner.clone(), own.clone())).into_iter().collect();
+        let own = Requests { by_owner, allocations: all.allocations.clone() };
+        all.by_owner.extend(self.with_request(&owner, pin, purpose, replaces, &own).await?.by_owner);
+        Ok(())
     }
 
     /// Returns what a request becomes, with the records for that.
@@ -119,9 +175,7 @@ impl MainCluster {
         answers: &Answers,
     ) -> Result<Change<Outcome<Restoring>>, ClusterError> {
         let cid = request.pin.cid;
-        // Its request stands for all that was restored of a name, in any order.
-        let purpose = if request.owner.is_restored() { Purpose::Extend } else { request.purpose };
-        let mut planned = Restoring { purpose, ..request.clone() };
+        let mut planned = request.clone();
         let mut change = Change::none(());
         for (path, followed) in request.names() {
             let mut name = self.read_name(path)?;
@@ -129,7 +183,7 @@ impl MainCluster {
             let is_superseded = name.versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             match answers.get(path) {
                 _ if name.version(cid).is_some_and(|(_, entry)| *entry == followed) => {
-                    planned.purpose = if source == Source::Trash { Purpose::Extend } else { purpose };
+                    planned.purpose = if source == Source::Trash { Purpose::Extend } else { request.purpose };
                 }
                 _ if source == Source::Outside && name.following.is_inherited() && !is_superseded => {
                     name.record(name.following.import(cid));

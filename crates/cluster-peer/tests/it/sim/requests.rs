@@ -338,3 +338,18 @@ fn sim_an_import_of_several_requests_and_a_change_of_all_have_the_result_of_one_
     let requests = both.expect("both succeed").by_owner;
     assert_eq!(Vec::from_iter(requests.values().map(|request| request.options.expire_at)), [expiry; 2]);
 }
+
+#[test]
+fn sim_an_import_sets_the_other_requests_if_one_is_refused() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let request = |(user, count)| (Owner::user(user), Pin::new(cid(1), super::cluster::copies(count)));
+    let by_owner = [("ann", 3), ("bob", 2), ("cy", 1)].map(request).into();
+    let line = cluster_types::Requests { by_owner, allocations: Vec::new() };
+
+    let error = cluster.ask(0, |c| async move { c.import(line, Purpose::Verbatim).await }).expect_err("too few peers");
+
+    assert!(error.to_string().contains(r#"1 of 3 requests were not restored, such as that of "user:ann""#), "{error}");
+    let stored = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+    assert_eq!(stored.allocations.len(), 2);
+    assert_eq!(Vec::from_iter(stored.by_owner.into_keys()), ["bob", "cy"].map(Owner::user));
+}

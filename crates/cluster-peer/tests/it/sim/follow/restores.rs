@@ -408,18 +408,20 @@ fn a_version_is_in_the_trash_although_an_earlier_restore_of_it_is_pinned_for_a_s
 
 #[test]
 fn a_version_and_its_earlier_restore_come_back_with_the_longer_life_in_either_order() {
-    for purpose in [Purpose::Missing, Purpose::Verbatim] {
+    for purpose in [Purpose::Missing, Purpose::Verbatim, Purpose::Extend] {
         for is_version_lasting in [false, true] {
             let cluster = following();
             let pin = |lasts| Pin::new(cid(2), if lasts { PinOptions::default() } else { cluster.expiring_in(9_000) });
             let mut version = pin(is_version_lasting);
+            version.options.name = "scratch".into();
             Followed::default().set(&mut version.options, PATH);
             let by_owner = [(Owner::followed(PATH), version), (Owner::restored(PATH), pin(!is_version_lasting))].into();
             let line = cluster_types::Requests { by_owner, allocations: Vec::new() };
 
             cluster.ask(0, move |c| async move { c.import(line, purpose).await }).expect("imported");
 
-            assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO, "{purpose:?}");
+            let options = cluster.stored(0, 2).expect("pinned").options;
+            assert_eq!((options.expire_at, &*options.name), (Timestamp::ZERO, ""), "{purpose:?}");
         }
     }
 }
