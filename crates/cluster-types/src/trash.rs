@@ -21,7 +21,8 @@ pub struct Removed {
 }
 
 /// Chooses entries of the trash, which must meet all conditions. The latest comes first.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 pub struct TrashQuery {
     /// The requests for this CID.

@@ -38,6 +38,12 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
     let cid = choice.query.cid;
     // A peer that can have missed removals restores those that it knows, and then fails.
     let behind = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await.err().filter(|_| cid.is_none());
+    let behind = match behind {
+        None if choice.limit.is_none() => {
+            rpc.call::<Accounts::CheckTrash>(Target::Local, choice.query.clone()).await.err()
+        }
+        behind => behind,
+    };
     let is_dry_run = request.is_dry_run();
     let restored = choice.entries(api).map_ok(move |removed| {
         let rpc = rpc.clone();

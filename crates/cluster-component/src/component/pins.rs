@@ -115,6 +115,11 @@ pub trait Pins: Send + Sync + 'static {
     /// The entries of the trash that can be restored.
     fn trash(&self, query: TrashQuery) -> PageStream<Removed, ClusterError>;
 
+    /// Fails if another member lists such an entry, and this peer has not seen its removal. By default none is asked.
+    async fn check_trash(&self, _query: TrashQuery) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// Fails if [`unpin`](Self::unpin) would, and changes nothing.
     async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError>;
 

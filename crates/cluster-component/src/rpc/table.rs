@@ -169,6 +169,12 @@ fn report(consensus: &dyn component::Consensus) -> Result<PinsetReport, ClusterE
     Ok(PinsetReport { digest: consensus.state().digest()?, is_behind })
 }
 
+fn removed_requests(pins: &dyn Pins, query: TrashQuery) -> crate::PageStream<(CidOf, Owner), ClusterError> {
+    pins.trash(query)
+        .map(|page| Ok(page?.into_iter().map(|removed| (removed.pin.cid, removed.owner)).collect()))
+        .boxed()
+}
+
 fn request_digests(consensus: &dyn component::Consensus, cids: &[CidOf]) -> Result<Vec<bytes::Bytes>, ClusterError> {
     let state = consensus.state();
     let digest = |cid: &CidOf| Ok(component::Basis::of(*cid, &state.requests(cid)?).digest.to_vec().into());
@@ -388,6 +394,10 @@ rpc_table! {
         Closed stream Trash (TrashQuery) -> Removed = for pins |_c, query| pins.trash(query);
         /// The last removal of each of these requests. Of its options, it has only the life and the copies.
         Trusted unary RemovedTerms (Vec<(CidOf, Owner)>) -> Vec<Option<Removed>> = |c, asked| c.accounts.removed_terms(asked);
+        /// Which requests are in the trash.
+        Trusted stream RemovedRequests (TrashQuery) -> (CidOf, Owner) = |c, query| removed_requests(&*c.pins, query);
+        /// Fails if another member has such entries that this peer has never had.
+        Closed unary CheckTrash (TrashQuery) -> () = for pins |_c, query| pins.check_trash(query);
         /// Restores a request from the trash, or only looks for its content.
         Closed unary Restore ((Removed, bool)) -> Restored = for pins |_c, (removed, is_dry_run)| pins.restore(removed, is_dry_run);
     }

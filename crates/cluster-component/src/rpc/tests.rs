@@ -94,6 +94,7 @@ fn method_policies_match_the_reference() {
         "Accounts.Has",
         "Accounts.Sizes",
         "Accounts.RemovedTerms",
+        "Accounts.RemovedRequests",
         "Backups.Health",
         "IPFSConnector.StoredBlocks",
         "Cluster.RequestDigests",

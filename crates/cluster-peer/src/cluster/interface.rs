@@ -160,6 +160,10 @@ impl Pins for MainCluster {
         Arc::clone(&self.feed).trash(query)
     }
 
+    async fn check_trash(&self, query: TrashQuery) -> Result<(), ClusterError> {
+        self.feed.check_has_seen(query).await
+    }
+
     async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
         self.log_restored(removed, is_dry_run).await
     }

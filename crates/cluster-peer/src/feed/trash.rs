@@ -11,9 +11,10 @@ use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Removed, TrashQuery};
-use cluster_types::{Cid, Owner, Pin, PinOptions, PinType, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,8 +72,7 @@ impl Feed {
     /// A merge or a snapshot can have brought this peer a removal without the changes before it. So each request gets
     /// the most that a member which answers has seen. An expiry that has passed stays, because a restore drops it.
     async fn with_missed_changes(&self, mut page: Vec<Removed>) -> Result<Vec<Removed>, ClusterError> {
-        let mut members = self.consensus.peers().await?;
-        members.retain(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer));
+        let members = self.other_members().await?;
         let asked = Vec::from_iter(page.iter().map(|removed| (removed.pin.cid, removed.owner.clone())));
         let ask = |peer| self.rpc.call::<Accounts::RemovedTerms>(Target::Peer(peer), asked.clone());
         let answers = join_all(members.into_iter().map(|peer| in_time(&*self.clock, ANSWERED_WITHIN, ask(peer)))).await;
@@ -89,6 +89,38 @@ impl Feed {
             }
         }
         Ok(page)
+    }
+
+    /// A merge or a snapshot brings no trace of a request that was made and removed, or removed and made again, since this peer
+    /// last heard of it. This fails if a member that answers lists such a removal.
+    pub(crate) async fn check_has_seen(&self, mut query: TrashQuery) -> Result<(), ClusterError> {
+        query.before = None;
+        let check = async |peer| {
+            let mut pages = self.rpc.stream::<Accounts::RemovedRequests>(Target::Peer(peer), query.clone());
+            // That member asks the others for each page.
+            while let Some(Some(Ok(page))) = in_time(&*self.clock, 2 * ANSWERED_WITHIN, pages.next()).await {
+                self.catch_up().await?;
+                // The removal of a request that is still here is on its way, unless a lookup can have made it again.
+                let is_unseen = |(cid, owner): &&(Cid, Owner)| {
+                    trash::latest(&*self.store, cid, owner) == Ok(None)
+                        && (is_of_name(owner)
+                            || self.state.requests(cid).is_ok_and(|now| !now.by_owner.contains_key(owner)))
+                };
+                if let Some((cid, _)) = blocking(|| page.iter().find(is_unseen)) {
+                    return Err(ClusterError::Invalid(format!(
+                        "the trash of this peer lacks some removals, such as that of {cid}: repeat the restore at the peer {peer}"
+                    )));
+                }
+            }
+            Ok(())
+        };
+        join_all(self.other_members().await?.into_iter().map(check)).await.into_iter().collect()
+    }
+
+    async fn other_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let mut members = self.consensus.peers().await?;
+        members.retain(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer));
+        Ok(members)
     }
 
     /// The last removal of each of these requests. Of its options, it has only the life and the copies.

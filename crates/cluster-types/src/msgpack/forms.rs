@@ -10,7 +10,7 @@ use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
 use crate::problem::Problem;
-use crate::trash::Removed;
+use crate::trash::{Removed, TrashQuery};
 use crate::{
     Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, Owner, PeerId, PeerInfo, PeerIpfs, Pin,
     PinInfo, PinInfoShort, PinMode, PinOptions, PinType, PinsetReport, RepoGc, RepoGcKey, RepoStat, Timestamp,
@@ -175,6 +175,7 @@ as_json! {
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";
+    TrashQuery, "search in the trash";
     Size, "size";
     Timestamp, "time";
     bool, "answer";

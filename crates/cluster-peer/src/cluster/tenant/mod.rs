@@ -198,6 +198,11 @@ impl Pins for TenantView {
         Arc::clone(&self.cluster.feed).trash(query)
     }
 
+    async fn check_trash(&self, mut query: TrashQuery) -> Result<(), ClusterError> {
+        query.owner = Some(self.owner.clone());
+        self.cluster.feed.check_has_seen(query).await
+    }
+
     async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
         let own = Some(removed).filter(|removed| removed.owner == self.owner).ok_or(ClusterError::NotPinned)?;
         let (pin, _, restored) = self.cluster.plan_restore(own).await?;

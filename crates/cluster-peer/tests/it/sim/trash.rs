@@ -97,3 +97,16 @@ fn content_is_not_called_gone_while_a_member_is_down_that_has_lost_its_pin_to_a_
 
     assert_eq!(restored.content, Remains::Unknown);
 }
+
+#[test]
+fn a_peer_that_has_never_had_a_removed_pin_names_a_member_that_can_restore_it() {
+    for mut cluster in clusters() {
+        pin(&cluster, copies(1));
+
+        miss(&mut cluster, copies(1));
+
+        let check = |at| cluster.ask(at, |c| async move { c.check_trash(TrashQuery::default()).await });
+        assert_eq!(check(0), Ok(()));
+        assert!(check(2).expect_err("it lacks some").to_string().contains("repeat the restore at the peer"));
+    }
+}
