@@ -20,6 +20,7 @@ pub mod file;
 pub mod ipfs_node;
 pub mod memory;
 pub mod metrics;
+pub mod pins_lost;
 pub mod ports;
 pub mod refusal;
 pub mod rpc;

@@ -65,7 +65,7 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore, others_have_bl
     let has_blocks = has_segments(&segments) || others_have_blocks;
     if (has_blocks || file.is_some()) && is_new(store)? {
         if has_blocks {
-            crate::lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
+            cluster_component::pins_lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
         }
         let mut batch = Batch::new();
         batch.put(Table::BlockMeta, ADOPTS, Vec::new());

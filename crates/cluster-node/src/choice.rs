@@ -75,12 +75,13 @@ impl ConnectorChoice {
         rpc: Rpc,
         gc_roots: GcRootsPort,
         metrics: Arc<Metrics>,
+        folder: &crate::folder::Folder,
         embedded: cluster_embedded::Parts,
     ) -> Result<BuiltConnector, StartError> {
         match self.clone() {
             Self::IpfsHttp(config) => {
                 let parts = cluster_ipfs::Parts { rpc, gc_roots: Some(gc_roots), clock: embedded.clock, metrics };
-                let connector = Arc::new(IpfsHttp::new(config, parts)?);
+                let connector = Arc::new(IpfsHttp::new(config, parts)?.in_folder(folder.path().to_owned()));
                 Ok(BuiltConnector { connector, gateway: None, content: None, blocks: None })
             }
             Self::Embedded(config) => {

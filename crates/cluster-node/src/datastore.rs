@@ -39,10 +39,12 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
     }
     mounts::check_datastore(folder, &configuration.datastore.folder)?;
     let is_lost = !path.exists() && mounts::is_noted(folder, &configuration.datastore.folder);
-    let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
-    if is_lost {
-        cluster_peer::former::note_loss(&store)?;
+    // The embedded node notices that by its blocks.
+    if is_lost && matches!(configuration.connector, crate::choice::ConnectorChoice::IpfsHttp(_)) {
+        cluster_component::pins_lost::note(folder.path())
+            .map_err(|error| StoreError::Io(format!("cannot note that the datastore is lost: {error}")))?;
     }
+    let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
     mounts::note_datastore(folder, &configuration.datastore.folder);
     if !store.emptied().is_empty() {
         store.emptied().iter().try_for_each(|table| begin_rebuild(&store, *table))?;

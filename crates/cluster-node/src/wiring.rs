@@ -344,7 +344,7 @@ fn connector(
         }),
         metrics: Arc::clone(&base.metrics),
     };
-    configuration.connector.build(base.rpc.clone(), gc_roots.clone(), Arc::clone(&base.metrics), embedded)
+    configuration.connector.build(base.rpc.clone(), gc_roots.clone(), Arc::clone(&base.metrics), folder, embedded)
 }
 
 /// Set if this peer pins only what fits into its embedded node. This is so for followers, because nobody relies on

@@ -6,7 +6,6 @@
 //!        "former-witnesses"  → who can confirm that it is back, as JSON
 //!        "former-replaced"   → the new and old CIDs of its replacements, as JSON
 //!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
-//!        "lost"              → true: this datastore replaces a lost one, and has had no pin yet
 //!        "former/" sort key  → empty: the daemon has held it
 //!        "former-pin/" sort key  → empty: a pin, or a version that one replaces. Its stored blocks stay
 //! ```
@@ -30,7 +29,6 @@ const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
 const WITNESSES: StoredValue<Witnesses> = StoredValue::new(Table::Peer, b"former-witnesses");
 const REPLACED: StoredValue<BTreeSet<(Cid, Cid)>> = StoredValue::new(Table::Peer, b"former-replaced");
-const LOST: StoredValue<bool> = StoredValue::new(Table::Peer, b"lost");
 const KEPT: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"kept");
 
 /// The lists of CIDs.
@@ -142,23 +140,6 @@ pub fn since(store: &dyn Datastore) -> Result<Option<Timestamp>, StoreError> {
 /// When the store fails.
 pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
     KEPT.set(store, Some(&Timestamp::ZERO))
-}
-
-/// Call this for a new datastore in the place of one that is gone.
-///
-/// # Errors
-/// When the store fails.
-pub fn note_loss(store: &dyn Datastore) -> Result<(), StoreError> {
-    LOST.set(store, Some(&true))
-}
-
-/// Whether the pinset was lost with the datastore. That ends for good once the peer `has_pins`.
-pub(crate) fn is_lost(store: &dyn Datastore, has_pins: bool) -> Result<bool, StoreError> {
-    let was_lost = LOST.get(store)?.is_some();
-    if was_lost && has_pins {
-        LOST.set(store, None)?;
-    }
-    Ok(was_lost && !has_pins)
 }
 
 pub(crate) fn note_start(store: &dyn Datastore, now: Timestamp) -> Result<(), StoreError> {

@@ -27,6 +27,7 @@ use cluster_component::component::{
 };
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
+use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
@@ -38,6 +39,7 @@ use futures::stream::BoxStream;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -79,6 +81,7 @@ pub struct IpfsHttp {
     daemon: Daemon,
     rpc: Rpc,
     gc_roots: Option<GcRootsPort>,
+    folder: Option<PathBuf>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     ready: Sender<bool>,
@@ -163,6 +166,7 @@ impl IpfsHttp {
             daemon,
             rpc: parts.rpc,
             gc_roots: parts.gc_roots,
+            folder: None,
             clock: parts.clock,
             metrics: parts.metrics,
             ready: Sender::new(false),
@@ -176,6 +180,12 @@ impl IpfsHttp {
             origins,
             pinned: Burst::default(),
         })
+    }
+
+    /// Sets the folder of the peer, which can have [a note](pins_lost) that holds up garbage collection.
+    #[must_use]
+    pub fn in_folder(self, folder: PathBuf) -> Self {
+        Self { folder: Some(folder), ..self }
     }
 
     fn timeout(&self) -> Duration {
@@ -316,6 +326,7 @@ impl IpfsConnector for IpfsHttp {
             }
         };
         let collect = async {
+            self.check_has_pins().await?;
             let _no_unpins = self.collecting.write().await;
             let Some(gc_roots) = &self.gc_roots else { return collect.await };
             self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;
@@ -376,7 +387,14 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
-        Ok(self.refused_checks().await)
+        let mut warnings = self.refused_checks().await;
+        warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
+        Ok(warnings)
+    }
+
+    async fn check_has_pins(&self) -> Result<(), ConnectorError> {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        pins_lost::check(folder, self.gc_roots.as_ref()).await
     }
 
     fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {

@@ -344,7 +344,6 @@ impl Reports for MainCluster {
         let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
         let mut problems = self.health.own_problems(self.check_ready(), &workers).await;
         problems.extend(self.pinset_problem());
-        problems.extend(self.loss_problem().await);
         problems.extend(self.replaced_problem().await);
         Ok(problems)
     }

@@ -99,19 +99,6 @@ impl MainCluster {
         Some(Problem::new(ProblemKind::PinsetBehind, text))
     }
 
-    /// Whether the pinset was lost with the datastore, while the daemon still has pins.
-    pub(super) async fn loss_problem(&self) -> Option<Problem> {
-        blocking(|| crate::former::is_lost(&*self.parts.store, self.state.is_empty() == Ok(false)))
-            .ok()
-            .filter(|it| *it)?;
-        let pins = self.drainer().count_unlisted().await.ok().filter(|pins| *pins > 0)?;
-        let text = format!(
-            "this peer has lost its datastore, and the pinset is empty, but its IPFS daemon has pins ({pins}): connect it to \
-             the other members, import the pinset, or pin again what `ipfs pin ls` lists there"
-        );
-        Some(Problem::new(ProblemKind::PinsetRemoved, text))
-    }
-
     /// Call this before clients can change the pinset. With a leader, the consensus is ready only when it has the pinset.
     pub(super) fn begin_to_await_pinset(&self) -> Result<(), ClusterError> {
         if self.parts.consensus.leadership() != Leadership::EveryPeer {

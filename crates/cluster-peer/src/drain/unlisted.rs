@@ -12,7 +12,7 @@ use std::sync::Arc;
 const EMPTY_DIRECTORY: &str = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn";
 
 impl Drainer<'_> {
-    pub(crate) async fn count_unlisted(self) -> Result<u64, ClusterError> {
+    pub(super) async fn count_unlisted(self) -> Result<u64, ClusterError> {
         let state = self.parts.consensus.state();
         let empty: Cid = EMPTY_DIRECTORY.parse().expect("it is a CID");
         let mut pages = Arc::clone(&self.parts.connector).pin_ls(&[IpfsPinStatus::Recursive, IpfsPinStatus::Direct]);

@@ -115,7 +115,7 @@ fn proc_nothing_is_collected_if_a_kubo_has_lost_a_pin_and_its_root_and_the_track
 }
 
 #[test]
-fn proc_a_peer_that_has_lost_its_datastore_is_not_ok_while_only_its_kubo_has_pins() {
+fn proc_a_peer_with_kubo_that_has_lost_its_datastore_is_not_ok_and_collects_nothing() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (place, mut peer) = peer_of(&kubo, "720h");
     pin(&peer, &kubo, &[], b"only copy");
@@ -124,7 +124,10 @@ fn proc_a_peer_that_has_lost_its_datastore_is_not_ok_while_only_its_kubo_has_pin
 
     let peer = place.start();
 
+    pin(&peer, &kubo, &[], b"a later pin proves nothing");
     until(&peer, &["health"], |health| health.starts_with("degraded") && health.contains("has lost its datastore"));
-    pin(&peer, &kubo, &[], b"only copy");
+    assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 1);
+    fs::remove_file(place.path().join("pins-lost")).expect("removed");
     until(&peer, &["health"], |health| health.starts_with("ok"));
+    assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 0);
 }

@@ -1,0 +1,83 @@
+//! Remembers that a peer has lost its datastore. The blocks of its daemon can then look like garbage, so none is collected
+//! until the pinset is back. The note is a file with the time of the loss, which the operator can delete.
+
+use crate::component::GcRootsPort;
+use crate::errors::ConnectorError;
+use crate::file::{self, PRIVATE};
+use crate::tasks::SharedBlocking;
+use cluster_types::Timestamp;
+use std::io;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The name of the file. It contains whole seconds since 1970: the pinset rounds its times down to those, so a later pin
+/// would look older than an exact time.
+const PINS_LOST: &str = "pins-lost";
+
+/// Records the loss durably. An earlier time stays: pins from between two losses do not show that the pinset is back.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn note(folder: &Path) -> io::Result<()> {
+    let path = folder.join(PINS_LOST);
+    if !path.try_exists()? {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        file::replace(&path, format!("{}\n", now.as_secs()).as_bytes(), PRIVATE)?;
+    }
+    tracing::warn!("this peer has lost its datastore: it collects no garbage until the pinset is back");
+    // An earlier start can have ended before it synced the folder.
+    std::fs::File::open(folder)?.sync_all()
+}
+
+/// Removes the note in this folder, if there is one, once the pinset is back.
+///
+/// # Errors
+/// Until then.
+pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), ConnectorError> {
+    let path = folder.join(PINS_LOST);
+    let Some(lost_at) = on_file(&path, read).await? else { return Ok(()) };
+    let is_back = match gc_roots {
+        Some(gc_roots) => gc_roots.has_pinset_from(lost_at).await?,
+        None => false,
+    };
+    if !is_back {
+        return Err(ConnectorError::Forbidden(format!(
+            "no garbage is collected, because this peer has lost its datastore, and its pinset is not back yet, or a \
+                 pin of it has no copy: start the other members, or restore what is missing. If nothing more can come \
+                 back, delete {}",
+            path.display()
+        )));
+    }
+    tracing::info!("the pinset is back: garbage can be collected again");
+    on_file(&path, remove).await.map(drop)
+}
+
+async fn on_file(
+    path: &Path,
+    work: fn(&Path) -> io::Result<Option<Timestamp>>,
+) -> Result<Option<Timestamp>, ConnectorError> {
+    let file = path.to_owned();
+    let done = SharedBlocking::default().run(move || work(&file)).await;
+    let done = done.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into()));
+    done.map_err(|error| ConnectorError::Unavailable(format!("{}: {error}", path.display())))
+}
+
+/// The time of the loss, if it is noted. No pin is older than an invalid time, so then only the operator ends the wait.
+fn read(path: &Path) -> io::Result<Option<Timestamp>> {
+    match std::fs::read(path) {
+        Ok(text) => {
+            let seconds: i64 = String::from_utf8_lossy(&text).trim().parse().unwrap_or(0);
+            Ok(Some(Timestamp::from_unix_nanos(seconds.checked_mul(1_000_000_000).unwrap_or(0))))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Another collection, or the operator, can have removed the note meanwhile.
+fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(None),
+    }
+}
