@@ -181,23 +181,28 @@ impl Restorer<'_> {
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
         drop(claim);
-        let lost_version = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { None };
+        let replaced = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { None };
         ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
         }
-        lost_version.map_or(Ok(lack.map_or(Outcome::Restored, Outcome::Lacking)), |text| Err(failure(text)))
+        match replaced {
+            Some((old, Some(lack))) => return Err(failure(lacks_both(&old, &lack))),
+            Some((old, None)) => ingest.keep_replaced(&old).await?,
+            None => {}
+        }
+        Ok(lack.map_or(Outcome::Restored, Outcome::Lacking))
     }
 
-    /// Sends the version that a pin without content replaces, if the backup has it. Returns what is lacking of that.
-    async fn send_replaced(&self, pin: &Pin, ingest: &mut dyn Ingest) -> Result<Option<String>> {
+    /// Sends the version that a pin without content replaces, if the backup has it. Returns it, and what it lacks.
+    async fn send_replaced(&self, pin: &Pin, ingest: &mut dyn Ingest) -> Result<Option<(Pin, Option<String>)>> {
         let Some(old) = replaced_by(pin) else { return Ok(None) };
         if self.catalog.get(old.cid)?.is_none() {
             return Ok(None);
         }
         let mut reader = Reader::new(self.job, self.catalog, &old);
         send(&mut reader, ingest).await?;
-        Ok(reader.lack().map(|lack| lacks_both(&old, &lack)))
+        Ok(Some((old.clone(), reader.lack())))
     }
 
     /// The requests that the cluster has for the CID of a saved pin.

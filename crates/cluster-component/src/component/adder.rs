@@ -76,6 +76,15 @@ pub trait Ingest: Send + Sync {
     /// # Errors
     /// When no blocks were sent, a request is refused, or no peer has protected the blocks.
     async fn pin(&self, cid: Cid, requests: Vec<(Owner, Pin)>, is_complete: bool) -> Result<(), ClusterError>;
+
+    /// Protects further content, all of whose blocks were sent, until garbage collection keeps it for the pin that replaces
+    /// it. Call this after [`pin`](Self::pin). By default it does nothing.
+    ///
+    /// # Errors
+    /// When no peer still has all of it.
+    async fn keep_replaced(&self, _version: &Pin) -> Result<(), ClusterError> {
+        Ok(())
+    }
 }
 
 /// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.

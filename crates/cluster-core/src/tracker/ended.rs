@@ -30,6 +30,19 @@ pub struct Mark {
     pub had_links: bool,
 }
 
+impl Mark {
+    /// Writes it, unless its content can have only one block.
+    pub fn put(self, batch: &mut Batch) {
+        if self.cid.codec() != RAW {
+            batch.put(
+                Table::Peer,
+                key(&self.cid),
+                [&self.since.unix_secs().to_be_bytes()[..], &[self.had_links.into()]].concat(),
+            );
+        }
+    }
+}
+
 /// The next marks after this CID. There are none at the end.
 ///
 /// # Errors
@@ -49,11 +62,10 @@ pub fn unmark(batch: &mut Batch, cid: &Cid) {
     batch.delete(Table::Peer, key(cid));
 }
 
-/// Marks a copy whose `last` row ends, if that says that it was whole, and it can have several blocks.
+/// Marks a copy whose `last` row ends, if that says that it was whole.
 pub fn mark(batch: &mut Batch, cid: &Cid, last: &Row, at: Timestamp) {
-    if last.status == TrackerStatus::PINNED && cid.codec() != RAW {
-        let had_links = last.size.is_some_and(|size| size.blocks > 1);
-        batch.put(Table::Peer, key(cid), [&at.unix_secs().to_be_bytes()[..], &[had_links.into()]].concat());
+    if last.status == TrackerStatus::PINNED {
+        Mark { cid: *cid, since: at, had_links: last.size.is_some_and(|size| size.blocks > 1) }.put(batch);
     }
 }
 

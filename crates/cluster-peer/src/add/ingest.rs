@@ -135,6 +135,10 @@ impl Ingest for BlockIngest {
         let combined = self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await?;
         self.protect(&combined, Origin::Backup).await
     }
+
+    async fn keep_replaced(&self, version: &Pin) -> Result<(), ClusterError> {
+        self.protect(version, Origin::Backup).await
+    }
 }
 
 /// Returns the peers that will hold the blocks of a pin.

@@ -19,6 +19,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::tracker::ended::Mark;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinOptions, PinType, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -170,6 +171,7 @@ impl MainCluster {
                 !store.get(Table::Peer, &key(cid)).is_ok_and(|row| row.is_some_and(|row| Upload::read(&row) == *upload))
             };
             blocking(|| rows.retain(|row| !is_repeated(row)));
+            blocking(|| self.mark_without_pin(&rows))?;
             self.parts.tracker.release(rows.iter().map(|(cid, _)| *cid).collect()).await?;
             blocking(|| {
                 let _one_at_a_time = self.noting_uploads.lock();
@@ -178,6 +180,15 @@ impl MainCluster {
                 store.write(batch)
             })?;
         }
+    }
+
+    /// The tracker may never have had a row for these. A restore uploads replaced versions, which are still needed.
+    fn mark_without_pin(&self, rows: &[(Cid, Upload)]) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        for (cid, _) in rows.iter().filter(|(cid, _)| self.state.contains(cid) == Ok(false)) {
+            Mark { cid: *cid, since: self.parts.clock.now().wall, had_links: false }.put(&mut batch);
+        }
+        self.parts.store.write(batch)
     }
 
     /// Any member can be the only one that has a pin, so all must agree that this peer need not hold an upload.

@@ -75,8 +75,15 @@ impl MainCluster {
     /// Reads the marked content that is needed and `chosen`. Forgets what is not needed, once its mark has this `age`.
     async fn examine_marks(&self, age: Duration, chosen: fn(Orphans) -> bool) -> Result<Option<Orphans>, ClusterError> {
         let replacements = self.replacements()?;
+        let mut successors = BTreeSet::from_iter(replacements.successors());
+        // Restores, imports and followers have no records.
+        let mut lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
+        let has_marks = !blocking(|| ended::page(&*self.parts.store, None, 1))?.is_empty();
+        while has_marks && let Some(pins) = lacking.try_next().await? {
+            successors.extend(pins.iter().filter(|pin| pin.options.pin_update.is_some()).map(|pin| pin.cid));
+        }
         let mut awaited = Vec::new();
-        for successors in Vec::from_iter(replacements.successors()).chunks(PAGE_MAX) {
+        for successors in Vec::from_iter(successors).chunks(PAGE_MAX) {
             let pinned =
                 blocking(|| successors.iter().copied().filter(|cid| self.state.contains(cid) != Ok(false)).collect());
             awaited.extend(self.without_copy(pinned).await?);
