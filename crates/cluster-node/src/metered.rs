@@ -129,6 +129,10 @@ impl IpfsConnector for Metered {
         self.inner.pin_stored(pin).await
     }
 
+    async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
+        self.inner.block_get_stored(cid).await
+    }
+
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         self.inner.has_block(cid).await
     }

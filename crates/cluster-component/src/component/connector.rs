@@ -122,6 +122,14 @@ pub trait IpfsConnector: Component {
     /// When it can do neither.
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError>;
 
+    /// A block that the daemon has just reported as stored. By default it is fetched if it was removed since.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
+        self.block_get(cid).await
+    }
+
     /// Reads the files of pins, if the connector has a faster way than [`block_get`](Self::block_get). As there, a read
     /// waits for peers that are still receiving a block. By default, downloads read block by block.
     fn pinned_content(&self) -> Option<Arc<dyn Content>> {

@@ -20,7 +20,7 @@ pub(super) fn blocks(connector: Arc<dyn IpfsConnector>, cids: Vec<Cid>) -> PageS
             if !connector.has_block(&cid).await? {
                 return Ok(None);
             }
-            Ok(Some(vec![Block::claimed(cid, connector.block_get(&cid).await?)]))
+            Ok(Some(vec![Block::claimed(cid, connector.block_get_stored(&cid).await?)]))
         }
     };
     let pages = stream::iter(cids).map(read).buffered(AT_ONCE).try_filter_map(|page| ready(Ok(page))).boxed().fuse();

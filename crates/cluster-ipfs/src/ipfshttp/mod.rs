@@ -413,6 +413,10 @@ impl IpfsConnector for IpfsHttp {
         }
     }
 
+    async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
+        self.daemon.call(&format!("block/get?arg={cid}&offline=true"), self.timeout()).await
+    }
+
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.daemon.call(&format!("block/get?arg={cid}"), self.timeout()).await
     }
