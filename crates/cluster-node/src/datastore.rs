@@ -37,13 +37,13 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
             left.display()
         );
     }
-    mounts::check_datastore(folder, &configuration.datastore.folder)?;
-    let is_lost = !path.exists() && mounts::is_noted(folder, &configuration.datastore.folder);
-    // The embedded node notices that by its blocks.
-    if is_lost && matches!(configuration.connector, crate::choice::ConnectorChoice::IpfsHttp(_)) {
+    // The embedded node notices that by its blocks. This comes first, because the advice of a refusal removes the evidence.
+    if matches!(configuration.connector, crate::choice::ConnectorChoice::IpfsHttp(_)) && mounts::is_gone(folder, &path)
+    {
         cluster_component::pins_lost::note(folder.path())
             .map_err(|error| StoreError::Io(format!("cannot note that the datastore is lost: {error}")))?;
     }
+    mounts::check_datastore(folder, &configuration.datastore.folder)?;
     let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
     mounts::note_datastore(folder, &configuration.datastore.folder);
     if !store.emptied().is_empty() {

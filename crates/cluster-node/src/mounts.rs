@@ -50,7 +50,17 @@ pub(crate) fn note_datastore(folder: &Folder, store: &str) {
     }
 }
 
-pub(crate) fn is_noted(folder: &Folder, store: &str) -> bool {
+/// Whether the peer has had a datastore, wherever that was, and there is none at this path.
+pub(crate) fn is_gone(folder: &Folder, store: &Path) -> bool {
+    let has_files = match fs::read_dir(store) {
+        // A new file system has this folder.
+        Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    };
+    !has_files && folder.path().join(NOTE).exists()
+}
+
+fn is_noted(folder: &Folder, store: &str) -> bool {
     fs::read_to_string(folder.path().join(NOTE)).is_ok_and(|noted| noted.strip_suffix('\n') == Some(store))
 }
 
@@ -93,6 +103,21 @@ mod tests {
         assert_eq!(unmounted("/no-such/my disk/peer", "/dev/d /no-such/my\\040disk xfs"), None);
         assert_eq!(unmounted("/no-such/my disk/peer", "/dev/e /no-such/my\\040disk/peer xfs"), None);
         assert_eq!(unmounted("/no-such/my disks", ""), None);
+    }
+
+    #[test]
+    fn a_datastore_is_gone_also_if_its_disk_is_new_or_its_path_has_changed() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let folder = Folder::new(temp.path());
+        for made in ["fjall/tables", "empty", "new/lost+found"] {
+            fs::create_dir_all(temp.path().join(made)).expect("created");
+        }
+        let gone = || ["fjall", "empty", "new", "typo"].map(|store| is_gone(&folder, &temp.path().join(store)));
+        assert_eq!(gone(), [false; 4]);
+
+        note_datastore(&folder, "fjall");
+
+        assert_eq!(gone(), [false, true, true, true]);
     }
 
     #[test]
