@@ -384,8 +384,6 @@ impl GcRoots for MainCluster {
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
-        Ok(self.is_pinset_back(time).await?
-            && self.has_changes_of_all().await?
-            && self.orphans_of_own_pins().await?.is_none())
+        Ok(self.is_pinset_back(time).await? && self.has_changes_of_all().await? && !self.can_have_any_orphans().await?)
     }
 }

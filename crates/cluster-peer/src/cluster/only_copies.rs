@@ -28,6 +28,7 @@ impl MainCluster {
         let mut others = self.census.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
         facts.members.retain(|member, _| others.contains(member));
         let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
+        let replacements = self.replacements()?;
         for other in others.clone() {
             // A pin without a copy is lacking at all its peers, and is counted at the first of them.
             let is_counted_here = |pin: &Pin| {
@@ -45,6 +46,7 @@ impl MainCluster {
                 page.retain(|pin| survey.count(&pin.cid, Counting::Readable) == 0);
                 let can_be_there = |pin: &&Pin| {
                     !pin.is_remote_to(&peer)
+                        || !self.complete_versions(pin, &replacements).is_empty()
                         || known::has_never_arrived(&*self.state, pin, survey.of(&pin.cid)) != Ok(true)
                 };
                 count += blocking(|| page.iter().filter(can_be_there).count()) as u64;

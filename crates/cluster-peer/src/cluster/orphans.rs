@@ -105,21 +105,51 @@ impl MainCluster {
         Ok(found)
     }
 
-    /// For a peer that does not know what it has had: any of its pins counts, unless its content has never arrived.
-    pub(super) async fn orphans_of_own_pins(&self) -> Result<Option<Orphans>, ClusterError> {
+    /// For a peer that has lost its datastore. Its pins can have moved since, so all those without a copy count.
+    pub(super) async fn can_have_any_orphans(&self) -> Result<bool, ClusterError> {
+        // Members need not tell a follower what they have.
+        let cids = if self.config.follower_mode { BTreeSet::new() } else { self.depending_on_unpinned().await? };
+        let pins =
+            blocking(|| cids.iter().filter_map(|cid| self.state.get(cid).transpose()).collect::<Result<_, _>>())?;
+        let is_cut = cids.len() >= PAGE_MAX;
+        Ok(is_cut || self.orphans_among(pins).await?.is_some() || self.orphans_of_own_pins().await?.is_some())
+    }
+
+    async fn orphans_of_own_pins(&self) -> Result<Option<Orphans>, ClusterError> {
         let mut pages = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
-        while let Some(mut pins) = pages.try_next().await? {
-            blocking(|| {
-                pins.retain(|pin| can_have_orphans(pin) && known::was_complete(&*self.state, pin) != Ok(false))
-            });
-            let without_copy = self.without_copy(pins.iter().map(|pin| pin.cid).collect()).await?;
-            for pin in pins.iter().filter(|pin| without_copy.contains(&pin.cid)) {
-                if self.lacks_pin_and_block(pin).await {
-                    return Ok(Some(Orphans { cid: pin.cid, needed_by: pin.cid }));
-                }
+        while let Some(pins) = pages.try_next().await? {
+            if let Some(found) = self.orphans_among(pins).await? {
+                return Ok(Some(found));
             }
         }
         Ok(None)
+    }
+
+    /// Without marks, all that these pins need can have been here, if it was complete anywhere.
+    async fn orphans_among(&self, pins: Vec<Pin>) -> Result<Option<Orphans>, ClusterError> {
+        let replacements = self.replacements()?;
+        let needed_by = |pin: Pin| {
+            let mut content = self.complete_versions(&pin, &replacements);
+            content.extend((known::was_complete(&*self.state, &pin) != Ok(false)).then(|| pin.clone()));
+            content.into_iter().filter(can_have_orphans).map(move |content| (content, pin.cid))
+        };
+        let needed = blocking(|| Vec::from_iter(pins.into_iter().flat_map(needed_by)));
+        let cids = BTreeSet::from_iter(needed.iter().flat_map(|(content, by)| [content.cid, *by]));
+        let without_copy = self.without_copy(cids.into_iter().collect()).await?;
+        for (content, needed_by) in needed {
+            let is_needed = without_copy.contains(&content.cid) && without_copy.contains(&needed_by);
+            if is_needed && self.lacks_pin_and_block(&content).await {
+                return Ok(Some(Orphans { cid: content.cid, needed_by }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The versions that a pin replaces, if they are unpinned and were complete. Those of a pin from before the records count.
+    pub(super) fn complete_versions(&self, pin: &Pin, replacements: &Replacements) -> Vec<Pin> {
+        let unpinned = replacements.before(pin).into_iter().filter(|old| self.state.contains(old) != Ok(true));
+        let versions = unpinned.map(|old| Pin { timestamp: pin.timestamp, ..Pin::new(old, PinOptions::default()) });
+        versions.filter(|version| known::was_complete(&*self.state, version) != Ok(false)).collect()
     }
 
     async fn lacks_pin_and_block(&self, pin: &Pin) -> bool {

@@ -541,3 +541,31 @@ fn sim_an_upload_outlives_an_older_removal_that_arrives_before_its_pin() {
     cluster.ask(1, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
     assert!(!is_kept());
 }
+
+#[test]
+fn sim_a_pin_that_has_left_a_peer_can_still_need_the_version_that_it_replaces() {
+    let mut cluster = Cluster::of(3, &Setup { embeds: true, ..setup(1, 1) });
+    store(&cluster, 0, file(0));
+    let placed =
+        |item, peer| Pin { allocations: vec![cluster.id(peer)], ..Pin::new(root(item), super::cluster::copies(1)) };
+    let old = placed(0, 0);
+    let mut new = placed(2, 1);
+    new.timestamp = cluster.ask(0, |c| async move { c.pin(old).await }).expect("pinned").timestamp;
+    new.options.pin_update = Some(root(0));
+    cluster.run(30);
+    let is_back = |cluster: &Cluster| {
+        cluster.ask(2, |c| async move { c.has_pinset_from(Timestamp::from_unix(1 << 32, 0)).await })
+    };
+    assert_eq!(is_back(&cluster), Ok(true));
+
+    cluster.ask(0, |c| async move { c.request(Owner::SHARED, new, Purpose::Verbatim).await }).expect("pinned");
+    cluster.ask(0, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
+    cluster.run(30);
+
+    assert_eq!(is_back(&cluster), Ok(false), "a peer that has lost its datastore can have a part of it");
+    let holder = cluster.id(0);
+    cluster.crash(0);
+    cluster.run(120);
+    let progress = cluster.ask(1, move |c| async move { c.peer_drain(holder, None).await }).expect("an answer");
+    assert_eq!(progress.only_copies, 1);
+}
