@@ -92,7 +92,7 @@ impl Feed {
     }
 
     /// A merge or a snapshot brings no trace of a request that was made and removed, or removed and made again, since this peer
-    /// last heard of it. This fails if a member that answers lists such a removal.
+    /// last heard of it, and other removals come without their time and user. So this fails if a member that answers finds more.
     pub(crate) async fn check_has_seen(&self, mut query: TrashQuery) -> Result<(), ClusterError> {
         query.before = None;
         let check = async |peer| {
@@ -102,13 +102,14 @@ impl Feed {
                 self.catch_up().await?;
                 // The removal of a request that is still here is on its way, unless a lookup can have made it again.
                 let is_unseen = |(cid, owner): &&(Cid, Owner)| {
-                    trash::latest(&*self.store, cid, owner) == Ok(None)
+                    !trash::latest(&*self.store, cid, owner).is_ok_and(|own| own.is_some_and(|own| query.matches(&own)))
                         && (is_of_name(owner)
                             || self.state.requests(cid).is_ok_and(|now| !now.by_owner.contains_key(owner)))
                 };
                 if let Some((cid, _)) = blocking(|| page.iter().find(is_unseen)) {
                     return Err(ClusterError::Invalid(format!(
-                        "the trash of this peer lacks some removals, such as that of {cid}: repeat the restore at the peer {peer}"
+                        "another member lists further such removals, as that of {cid}, because one of the two was away: see `pin trash`, and \
+                         repeat the restore at the peer {peer}"
                     )));
                 }
             }
