@@ -498,7 +498,10 @@ fn leftovers_stay_while_sharded_content_lacks_a_copy() {
     let needed = world.pins()[&world.parts(2)[1]].clone();
     world.edit(vec![Edit::Unpin(root(1))]);
     world.edit(vec![Edit::Place(needed.cid, vec![world.cluster.id(2)])]);
-    world.cluster.peers[..2].iter().for_each(|peer| peer.daemon.world().pins.retain(|cid, _| *cid != needed.cid));
+    for peer in &world.cluster.peers[..2] {
+        peer.daemon.world().pins.remove(&needed.cid);
+        peer.daemon.world().unpinnable.insert(needed.cid, "no provider".into());
+    }
     world.cluster.crash(2);
     world.cluster.run(60);
     assert!(!world.unpin(leftover));
