@@ -38,18 +38,15 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
     let cid = choice.query.cid;
     // A peer that can have missed removals restores those that it knows, and then fails.
     let behind = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await.err().filter(|_| cid.is_none());
-    let behind = match behind {
-        None if choice.limit.is_none() => {
-            rpc.call::<Accounts::CheckTrash>(Target::Local, choice.query.clone()).await.err()
-        }
-        behind => behind,
-    };
+    let unseen = rpc.call::<Accounts::CheckTrash>(Target::Local, choice.query.clone()).await.transpose();
+    let limit = choice.limit.unwrap_or(usize::MAX);
     let is_dry_run = request.is_dry_run();
     let restored = choice.entries(api).map_ok(move |removed| {
         let rpc = rpc.clone();
         async move { rpc.call::<Accounts::Restore>(Target::Local, (removed, is_dry_run)).await }
     });
-    let restored = restored.try_buffered(RESTORED_AT_ONCE).chain(stream::iter(behind.map(Err)));
+    let restored = restored.try_buffered(RESTORED_AT_ONCE).chain(stream::iter(unseen)).take(limit);
+    let restored = restored.chain(stream::iter(behind.map(Err)));
     match (lines(restored.boxed(), request).await, cid) {
         (answer, Some(cid)) if answer.status() == StatusCode::NO_CONTENT => answer::error(
             StatusCode::NOT_FOUND,

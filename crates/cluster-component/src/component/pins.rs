@@ -115,9 +115,9 @@ pub trait Pins: Send + Sync + 'static {
     /// The entries of the trash that can be restored.
     fn trash(&self, query: TrashQuery) -> PageStream<Removed, ClusterError>;
 
-    /// Fails if another member lists such an entry, and this peer has not seen its removal. By default none is asked.
-    async fn check_trash(&self, _query: TrashQuery) -> Result<(), ClusterError> {
-        Ok(())
+    /// The failure of a restore for one such entry that another member lists, and this peer does not. By default none is asked.
+    async fn check_trash(&self, _query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
+        Ok(None)
     }
 
     /// Fails if [`unpin`](Self::unpin) would, and changes nothing.

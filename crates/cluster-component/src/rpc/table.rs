@@ -396,8 +396,8 @@ rpc_table! {
         Trusted unary RemovedTerms (Vec<(CidOf, Owner)>) -> Vec<Option<Removed>> = |c, asked| c.accounts.removed_terms(asked);
         /// Which requests are in the trash.
         Trusted stream RemovedRequests (TrashQuery) -> (CidOf, Owner) = |c, query| removed_requests(&*c.pins, query);
-        /// Fails if another member has such entries that this peer has never had.
-        Closed unary CheckTrash (TrashQuery) -> () = for pins |_c, query| pins.check_trash(query);
+        /// The failure for one such entry that only another member lists.
+        Closed unary CheckTrash (TrashQuery) -> Option<Restored> = for pins |_c, query| pins.check_trash(query);
         /// Restores a request from the trash, or only looks for its content.
         Closed unary Restore ((Removed, bool)) -> Restored = for pins |_c, (removed, is_dry_run)| pins.restore(removed, is_dry_run);
     }

@@ -160,8 +160,8 @@ impl Pins for MainCluster {
         Arc::clone(&self.feed).trash(query)
     }
 
-    async fn check_trash(&self, query: TrashQuery) -> Result<(), ClusterError> {
-        self.feed.check_has_seen(query).await
+    async fn check_trash(&self, query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
+        self.feed.find_unseen(query).await
     }
 
     async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {

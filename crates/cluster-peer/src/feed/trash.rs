@@ -10,9 +10,9 @@ use cluster_core::feed::trash::{self, Trash};
 use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
-use cluster_types::trash::{Removed, TrashQuery};
+use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -92,8 +92,8 @@ impl Feed {
     }
 
     /// A merge or a snapshot brings no trace of a request that was made and removed, or removed and made again, since this peer
-    /// last heard of it, and other removals come without their time and user. So this fails if a member that answers finds more.
-    pub(crate) async fn check_has_seen(&self, mut query: TrashQuery) -> Result<(), ClusterError> {
+    /// last heard of it, and other removals come without their time and user. This returns one that only another member finds.
+    pub(crate) async fn find_unseen(&self, mut query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
         query.before = None;
         let check = async |peer| {
             let mut pages = self.rpc.stream::<Accounts::RemovedRequests>(Target::Peer(peer), query.clone());
@@ -106,16 +106,13 @@ impl Feed {
                         && (is_of_name(owner)
                             || self.state.requests(cid).is_ok_and(|now| !now.by_owner.contains_key(owner)))
                 };
-                if let Some((cid, _)) = blocking(|| page.iter().find(is_unseen)) {
-                    return Err(ClusterError::Invalid(format!(
-                        "another member lists further such removals, as that of {cid}, because one of the two was away: see `pin trash`, and \
-                         repeat the restore at the peer {peer}"
-                    )));
+                if let Some((cid, owner)) = blocking(|| page.iter().find(is_unseen).cloned()) {
+                    return Ok::<_, ClusterError>(Some(unseen(cid, owner, peer)));
                 }
             }
-            Ok(())
+            Ok(None)
         };
-        join_all(self.other_members().await?.into_iter().map(check)).await.into_iter().collect()
+        Ok(try_join_all(self.other_members().await?.into_iter().map(check)).await?.into_iter().flatten().next())
     }
 
     async fn other_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
@@ -171,4 +168,20 @@ fn is_back(Removed { owner, pin, .. }: &Removed, now: &Requests) -> bool {
 
 fn is_of_name(owner: &Owner) -> bool {
     owner.is_followed() || owner.is_restored()
+}
+
+fn unseen(cid: Cid, owner: Owner, peer: PeerId) -> Restored {
+    let error = format!(
+        "only another member finds this removal, and it can find more, because one of the two was away: see `pin trash`, and \
+         repeat the restore at the peer {peer}"
+    );
+    Restored {
+        cid,
+        name: String::new(),
+        owner,
+        content: Remains::Unknown,
+        peers: Vec::new(),
+        was_expired: false,
+        error,
+    }
 }

@@ -198,9 +198,9 @@ impl Pins for TenantView {
         Arc::clone(&self.cluster.feed).trash(query)
     }
 
-    async fn check_trash(&self, mut query: TrashQuery) -> Result<(), ClusterError> {
+    async fn check_trash(&self, mut query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
         query.owner = Some(self.owner.clone());
-        self.cluster.feed.check_has_seen(query).await
+        self.cluster.feed.find_unseen(query).await
     }
 
     async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {

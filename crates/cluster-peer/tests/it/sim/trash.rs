@@ -106,11 +106,14 @@ fn a_peer_that_has_never_had_a_removed_pin_names_a_member_that_can_restore_it() 
         miss(&mut cluster, copies(1));
 
         let check = |at| cluster.ask(at, |c| async move { c.check_trash(TrashQuery::default()).await });
-        assert_eq!(check(0), Ok(()));
+        assert_eq!(check(0), Ok(None));
         let mut by_time = TrashQuery::default();
         by_time.cid = Some(cid(1));
         by_time.until = Some(listed(&cluster, 0).removed_at);
-        assert!(cluster.ask(2, |c| async move { c.check_trash(by_time).await }).is_err(), "it has another time");
-        assert!(check(2).expect_err("it lacks some").to_string().contains("repeat the restore at the peer"));
+        assert!(
+            cluster.ask(2, |c| async move { c.check_trash(by_time).await }).expect("asked").is_some(),
+            "it has another time"
+        );
+        assert!(check(2).expect("asked").expect("it lacks some").error.contains("repeat the restore at the peer"));
     }
 }
