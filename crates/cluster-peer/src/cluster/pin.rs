@@ -69,7 +69,12 @@ impl MainCluster {
         let timestamp = if is_shared { Timestamp::ZERO } else { pin.timestamp };
         let mut listed = Requests::shared(Pin { timestamp, ..pin });
         follow::separate(&mut listed);
-        let of_versions = if purpose.is_verbatim() { purpose } else { Purpose::Verbatim };
+        let of_versions = match purpose {
+            _ if purpose.is_verbatim() => purpose,
+            // The listed labels are those of another owner too.
+            _ if is_shared => Purpose::Extend,
+            _ => Purpose::Verbatim,
+        };
         let mut all = Vec::new();
         for (owner, pin) in listed.by_owner {
             if owner.is_followed() {

@@ -445,3 +445,15 @@ fn a_removed_version_can_be_restored_after_a_lookup_has_pinned_it_for_a_shorter_
 
     assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
 }
+
+#[test]
+fn a_list_of_pins_does_not_give_a_version_the_name_of_another_owner() {
+    let cluster = following();
+    let deposit = Pin::new(cid(1), PinOptions { name: "deposit".into(), ..PinOptions::default() });
+    let listed = cluster.ask(0, |c| async move { c.pin(deposit).await }).expect("pinned");
+
+    cluster.ask(0, |c| async move { c.pin(listed).await }).expect("pinned");
+
+    let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+    assert_eq!(requests.by_owner[&Owner::followed(PATH)].options.name, PATH);
+}
