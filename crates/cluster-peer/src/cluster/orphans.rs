@@ -137,10 +137,16 @@ impl MainCluster {
         let cids = BTreeSet::from_iter(needed.iter().flat_map(|(content, by)| [content.cid, *by]));
         let without_copy = self.without_copy(cids.into_iter().collect()).await?;
         for (content, needed_by) in needed {
-            let is_needed = without_copy.contains(&content.cid) && without_copy.contains(&needed_by);
-            if is_needed && self.lacks_pin_and_block(&content).await {
+            if !without_copy.contains(&content.cid) || !without_copy.contains(&needed_by) {
+                continue;
+            }
+            if self.lacks_pin_and_block(&content).await {
                 return Ok(Some(Orphans { cid: content.cid, needed_by }));
             }
+            // Later checks go by the marks.
+            let mut whole = Batch::new();
+            Mark { cid: content.cid, since: self.parts.clock.now().wall, had_links: true }.put(&mut whole);
+            blocking(|| self.parts.store.write(whole))?;
         }
         Ok(None)
     }

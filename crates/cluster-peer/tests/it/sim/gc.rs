@@ -563,6 +563,10 @@ fn sim_a_pin_that_has_left_a_peer_can_still_need_the_version_that_it_replaces() 
     cluster.run(30);
 
     assert_eq!(is_back(&cluster), Ok(false), "a peer that has lost its datastore can have a part of it");
+    store(&cluster, 2, file(0));
+    assert_eq!(is_back(&cluster), Ok(true));
+    let marks = cluster_core::tracker::ended::page(&*cluster.peers[2].store, None, 9).expect("read");
+    assert_eq!(Vec::from_iter(marks.iter().map(|mark| mark.cid)), [root(0)]);
     let holder = cluster.id(0);
     cluster.crash(0);
     cluster.run(120);
