@@ -21,8 +21,7 @@ const PINS_LOST: &str = "pins-lost";
 pub fn note(folder: &Path) -> io::Result<()> {
     let path = folder.join(PINS_LOST);
     if !path.try_exists()? {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        file::replace(&path, format!("{}\n", now.as_secs()).as_bytes(), PRIVATE)?;
+        file::replace(&path, format!("{}\n", now_secs()).as_bytes(), PRIVATE)?;
     }
     tracing::warn!("this peer has lost its datastore: it collects no garbage until the pinset is back");
     // An earlier start can have ended before it synced the folder.
@@ -67,6 +66,10 @@ fn read(path: &Path) -> io::Result<Option<Timestamp>> {
     match std::fs::read(path) {
         Ok(text) => {
             let seconds: i64 = String::from_utf8_lossy(&text).trim().parse().unwrap_or(0);
+            // The clock was wrong, so new pins can look older than the loss, also after that time has come.
+            if u64::try_from(seconds).is_ok_and(|seconds| seconds > now_secs()) {
+                return file::replace(path, b"0\n", PRIVATE).map(|()| Some(Timestamp::from_unix_nanos(0)));
+            }
             Ok(Some(Timestamp::from_unix_nanos(seconds.checked_mul(1_000_000_000).unwrap_or(0))))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -79,5 +82,24 @@ fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(None),
+    }
+}
+
+fn now_secs() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_in_the_future_gets_a_time_before_all_pins() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join(PINS_LOST);
+        std::fs::write(&path, (now_secs() + 7_200).to_string()).expect("written");
+
+        assert_eq!(read(&path).ok(), Some(Some(Timestamp::from_unix_nanos(0))));
+        assert_eq!(std::fs::read(&path).expect("read"), b"0\n");
     }
 }
