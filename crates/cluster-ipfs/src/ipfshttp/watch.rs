@@ -2,8 +2,10 @@
 //! pins.
 
 use super::IpfsHttp;
-use cluster_component::component::Damage;
+use super::verify::Stored;
+use cluster_component::component::{Damage, IpfsConnector};
 use cluster_component::ports::{in_time, sleep};
+use cluster_types::IpfsPinStatus;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::sync::Arc;
@@ -39,6 +41,9 @@ struct Sightings {
     /// Whether the last connection was used twice. Behind a proxy that closes each one, a new connection means nothing.
     was_kept: bool,
 }
+
+/// How many pinned roots are read after a start. That is enough to notice an empty disk.
+const SAMPLED_ROOTS: usize = 8;
 
 impl Sightings {
     /// Notes an answer, or the lack of one. Returns whether the daemon may be another process than before.
@@ -105,9 +110,30 @@ impl IpfsHttp {
         futures::stream::select(rises(&self.restarts, Damage::Unknown), rises(&self.findings, Damage::Untraced)).boxed()
     }
 
+    /// Kubo keeps its pins and its blocks apart, and starts without the latter. So this reads a few roots after each of its
+    /// starts, and has all copies checked if one is missing.
+    async fn look_for_losses(self: &Arc<Self>) {
+        let mut restarts = self.restarts.subscribe();
+        sleep(&*self.clock, ASK_INTERVAL).await;
+        loop {
+            // Reading the note of a loss also corrects its time.
+            let _reported_by_health = self.check_has_pins().await;
+            let pins = Arc::clone(self).pin_ls(&[IpfsPinStatus::Recursive]).next().await;
+            for pin in pins.into_iter().flatten().flatten().take(SAMPLED_ROOTS) {
+                if matches!(self.stored(pin.cid).await, Ok(Stored::Missing)) {
+                    self.report_damaged_blocks();
+                    break;
+                }
+            }
+            if restarts.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     pub(super) async fn run(self: Arc<Self>) {
         let id = self.wait_for_daemon().await;
-        futures::join!(self.watch(id), self.keep_connected());
+        futures::join!(self.watch(id), self.keep_connected(), self.look_for_losses());
     }
 }
 

@@ -131,3 +131,14 @@ fn proc_a_peer_with_kubo_that_has_lost_its_datastore_is_not_ok_and_collects_noth
     until(&peer, &["health"], |health| health.starts_with("ok"));
     assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 0);
 }
+
+#[test]
+fn proc_a_kubo_that_has_its_pins_without_their_blocks_is_noticed_after_a_start() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, mut peer) = peer_of(&kubo, "720h");
+    let cid = pin(&peer, &kubo, &[], b"only copy");
+    peer.stop();
+    fs::remove_file(kubo.file_of(&cid)).expect("removed");
+
+    until_damaged(&place.start(), &cid);
+}
