@@ -4,7 +4,7 @@ use super::labels;
 use super::terms::Terms;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
-use cluster_types::{Cid, Owner, PeerId, Pin, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -146,7 +146,8 @@ pub fn rolled_back(earlier: &Pin, next: &Pin) -> Pin {
 /// The request that makes a CID a version of this name, with its allocations. Any owner can have it.
 #[must_use]
 pub fn version(requests: &Requests, path: &str) -> Option<(Pin, Followed)> {
-    let all = requests.by_owner.iter().filter_map(|(owner, pin)| Some((owner, Followed::of(&pin.options, path)?)));
+    let whole = requests.by_owner.iter().filter(|(_, pin)| can_be_version(pin));
+    let all = whole.filter_map(|(owner, pin)| Some((owner, Followed::of(&pin.options, path)?)));
     let (owner, followed) = all.max_by_key(|(owner, followed)| (followed.version, owner.is_followed()))?;
     Some((requests.of(owner)?, followed))
 }
@@ -164,14 +165,15 @@ pub fn versions<'a>(all: impl IntoIterator<Item = &'a Requests>, path: &str) -> 
 /// The names of which a CID is a version.
 #[must_use]
 pub fn names(requests: &Requests) -> BTreeSet<&str> {
-    requests.by_owner.values().flat_map(|request| Followed::all(&request.options)).map(|(path, _)| path).collect()
+    let whole = requests.by_owner.values().filter(|request| can_be_version(request));
+    whole.flat_map(|request| Followed::all(&request.options)).map(|(path, _)| path).collect()
 }
 
 /// Gives each name in the shared request a request of its own. Peers that know no requests keep names there.
 pub fn separate(requests: &mut Requests) {
     let Some(shared) = requests.by_owner.remove(&Owner::SHARED) else { return };
     let mut rest = Some(shared.clone());
-    for (path, followed) in Followed::all(&shared.options) {
+    for (path, followed) in Followed::all(&shared.options).filter(|_| can_be_version(&shared)) {
         let own = requests.by_owner.entry(Owner::followed(path)).or_insert_with(|| unfollowed(shared.clone()));
         if Followed::of(&own.options, path).is_none_or(|known| known.version < followed.version) {
             // With all its words: they can be the terms of the name.
@@ -244,8 +246,8 @@ pub fn released(mut pin: Pin, path: &str) -> Option<Pin> {
 /// entry for this name.
 pub fn release(requests: &mut Requests, path: &str) {
     let rest = |(owner, pin): (Owner, Pin)| match Followed::of(&pin.options, path) {
-        Some(_) => Some((owner, released(pin, path)?)),
-        None => Some((owner, pin)),
+        Some(_) if can_be_version(&pin) => Some((owner, released(pin, path)?)),
+        _ => Some((owner, pin)),
     };
     requests.by_owner = std::mem::take(&mut requests.by_owner).into_iter().filter_map(rest).collect();
 }
@@ -254,6 +256,11 @@ pub fn release(requests: &mut Requests, path: &str) {
 #[must_use]
 pub fn is_exclusive(pin: &Pin) -> bool {
     pin.options.metadata.iter().flatten().filter(|(key, _)| is_about_following(key)).count() == 1
+}
+
+/// The pins of sharded content can have copied the metadata of a version, at the reference or an earlier build.
+fn can_be_version(request: &Pin) -> bool {
+    request.kind == PinType::Data
 }
 
 pub(super) fn is_about_following(key: &str) -> bool {

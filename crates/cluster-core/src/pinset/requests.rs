@@ -77,7 +77,7 @@ pub fn repinned_root(existing: &Pin, request: &Pin, purpose: Purpose) -> Option<
         return None;
     }
     if purpose == Purpose::Extend {
-        let mut root = existing.clone();
+        let mut root = super::follow::unfollowed(existing.clone());
         raise(&mut root, request);
         return Some(root);
     }

@@ -7,7 +7,10 @@
 //!
 //! The list and the shards are its *parts*. Each has a request for every root that uses it, and one for every upload
 //! that *holds* it until its root exists. The reference and earlier versions give parts only the shared request.
+//!
+//! None of these pins is a version of a followed name, although the combined pin of a root can be.
 
+use super::follow::unfollowed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Requests, Timestamp, peer_id};
 use std::time::Duration;
 
@@ -126,7 +129,7 @@ pub fn relabel(requests: &mut Requests, pin: &Pin) {
 #[must_use]
 pub fn root(cid: Cid, list: Cid, options: &PinOptions) -> Pin {
     let options = PinOptions { mode: PinMode::Direct, ..options.clone() };
-    Pin { kind: PinType::Meta, max_depth: 0, reference: Some(list), ..Pin::new(cid, options) }
+    Pin { kind: PinType::Meta, max_depth: 0, reference: Some(list), ..unfollowed(Pin::new(cid, options)) }
 }
 
 /// The pin of the cluster DAG, which lists the shards. Every peer holds it.
@@ -134,7 +137,7 @@ pub fn root(cid: Cid, list: Cid, options: &PinOptions) -> Pin {
 pub fn list(cid: Cid, root: Cid, options: &PinOptions) -> Pin {
     let (name, mode) = (format!("{}-clusterDAG", options.name), PinMode::Direct);
     let options = PinOptions { name, mode, replication_factor_min: -1, replication_factor_max: -1, ..options.clone() };
-    Pin { kind: PinType::ClusterDag, max_depth: 0, reference: Some(root), ..Pin::new(cid, options) }
+    Pin { kind: PinType::ClusterDag, max_depth: 0, reference: Some(root), ..unfollowed(Pin::new(cid, options)) }
 }
 
 /// The pin of a shard, without allocations. Shards are numbered from 0.
@@ -142,5 +145,5 @@ pub fn list(cid: Cid, root: Cid, options: &PinOptions) -> Pin {
 pub fn shard(cid: Cid, number: usize, previous: Option<Cid>, size_bytes: u64, options: &PinOptions) -> Pin {
     let name = format!("{}-shard-{number}", options.name);
     let options = PinOptions { name, mode: PinMode::Recursive, shard_size: size_bytes, ..options.clone() };
-    Pin { kind: PinType::Shard, max_depth: 1, reference: previous, ..Pin::new(cid, options) }
+    Pin { kind: PinType::Shard, max_depth: 1, reference: previous, ..unfollowed(Pin::new(cid, options)) }
 }

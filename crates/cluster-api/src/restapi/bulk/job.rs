@@ -7,6 +7,7 @@ use cluster_component::component::ShardedOrder;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
+use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, StateEntry};
 use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ impl Job {
             _ if pin.kind != PinType::Data => {
                 let error = self.sharded.get(&pin.cid).map_or(WITHOUT_ROOT, String::as_str);
                 let error = if error.is_empty() {
-                    requests.and_then(|it| it.lost_with_shards())
+                    requests.unwrap_or_else(|| names_of_root(&pin)).lost_with_shards()
                 } else {
                     Some(error.to_owned())
                 };
@@ -151,6 +152,13 @@ impl Job {
     async fn check_unpin(&self, cid: Cid) -> Result<(), String> {
         self.rpc.call::<Accounts::CheckUnpin>(Target::Local, cid).await.map_err(|error| error.message)
     }
+}
+
+/// The requests of followed names that the listed pin of a sharded root shows.
+fn names_of_root(pin: &Pin) -> Requests {
+    let names = Followed::all(&pin.options).filter(|_| pin.kind == PinType::Meta);
+    let by_owner = names.map(|(path, _)| (Owner::followed(path), Pin::new(pin.cid, Default::default()))).collect();
+    Requests { by_owner, allocations: Vec::new() }
 }
 
 /// Pins each root together with all its parts, wherever their lines are.

@@ -17,7 +17,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_core::pinset::{self, requests};
+use cluster_core::pinset::{self, follow, requests};
 use cluster_types::{Cid, Owner, Pin, PinType, Requests, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ impl MainCluster {
         let asked = kept.as_ref().unwrap_or(asked);
         if let Some(root) = existing.as_ref().filter(|existing| *existing == asked) {
             // It is written all the same, so that it outlives a removal which this peer has not received yet.
-            return Ok(Change::shared(root.clone(), self.checked_root(root.clone(), None).await?));
+            return Ok(Change::shared(follow::unfollowed(root.clone()), self.checked_root(root.clone(), None).await?));
         }
         let mut pin = sharded::root(asked.cid, list, &asked.options);
         pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;

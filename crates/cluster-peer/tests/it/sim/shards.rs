@@ -536,3 +536,23 @@ fn the_requests_of_users_for_a_root_expire_one_by_one_and_its_shards_with_the_la
     world.cluster.run(15 * 60);
     assert_eq!(world.pins(), BTreeMap::new());
 }
+
+#[test]
+fn the_parts_of_a_root_are_no_versions_of_a_name_that_has_led_to_it() {
+    const PATH: &str = "/ipns/example.test";
+    let world = Sharded::with(&[1]);
+    let mut version = Pin::new(root(1), super::cluster::copies(2));
+    cluster_types::follow::Followed::default().set(&mut version.options, PATH);
+    // Another crdt peer has made it at the time of the upload. An earlier build has copied its metadata.
+    let mut copied = world.pins()[&root(1)].clone();
+    copied.options.metadata.clone_from(&version.options.metadata);
+    world.edit(vec![Edit::Request(Owner::followed(PATH), version), Edit::Request(Owner::SHARED, copied)]);
+    world.cluster.run(120);
+    let has_entry = |pin: &Pin| pin.options.metadata.iter().any(|metadata| !metadata.is_empty());
+    assert_eq!(Vec::from_iter(world.pins().into_values().filter(has_entry).map(|pin| pin.cid)), [root(1)]);
+
+    world.cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+
+    world.cluster.run(120);
+    assert!(world.is_in_order());
+}
