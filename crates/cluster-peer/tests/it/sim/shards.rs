@@ -556,3 +556,22 @@ fn the_parts_of_a_root_are_no_versions_of_a_name_that_has_led_to_it() {
     world.cluster.run(120);
     assert!(world.is_in_order());
 }
+
+#[test]
+fn a_root_is_restored_in_shards_although_a_request_for_it_as_a_whole_comes_first() {
+    let world = Sharded::with(&[1]);
+    world.edit(vec![Edit::Request(Owner::user("ann"), Pin::new(root(1), super::cluster::copies(3)))]);
+    assert!(world.unpin(root(1)));
+    let mut trash: Vec<_> = world.cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list");
+    trash.sort_by_key(|removed| removed.pin.kind == PinType::Meta);
+
+    let restore = |removed| world.cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("tried");
+    let succeeded = Vec::from_iter(trash.into_iter().map(|removed| restore(removed).error.is_empty()));
+
+    world.cluster.run(5);
+    let restored = &world.pins()[&root(1)];
+    assert_eq!(
+        (succeeded, restored.kind, restored.options.replication_factor_min),
+        (vec![false, true], PinType::Meta, 3)
+    );
+}
