@@ -7,23 +7,22 @@ use super::follow::{Restoring, Source};
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_core::feed::trash::{self, Trash};
-use cluster_core::pinset::requests;
+use cluster_core::feed::trash;
 use cluster_types::account::Fact;
-use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
+use cluster_types::trash::{Remains, Removed, Restored};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const WAS_SHARDED: &str = "this content was pinned in shards, and its root is restored with the life and the copies of this \
-                           request: to have the request too, pin the CID without shards, and restore it again";
+                           request: to have the request too, unpin the root, pin its CID without shards, and repeat the restore";
 
 impl MainCluster {
-    pub(super) async fn log_restored(&self, mut removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
-        let together = blocking(|| self.removed_together(&removed))?;
-        let was_sharded = !together.is_empty();
-        together.iter().for_each(|other| requests::raise(&mut removed.pin, &other.pin));
+    pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
+        let root = blocking(|| trash::latest(&*self.parts.store, &removed.pin.cid, &Owner::SHARED))?;
+        let was_sharded =
+            root.is_some_and(|root| root.pin.kind == PinType::Meta && root.removed_at == removed.removed_at);
         let (pin, shards, mut restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
             PinType::Meta if is_dry_run => self.pin_log.check_writable(),
@@ -44,21 +43,6 @@ impl MainCluster {
             _ => self.restore_request(&mut restored.owner, pin, is_dry_run).await,
         };
         Ok(with_outcome(restored, logged))
-    }
-
-    /// The requests that were removed together with a sharded root, and that root. Two crdt peers have taken them at once.
-    fn removed_together(&self, removed: &Removed) -> Result<Vec<Removed>, ClusterError> {
-        let store = &*self.parts.store;
-        let root = trash::latest(store, &removed.pin.cid, &Owner::SHARED)?;
-        let mut all = Vec::new();
-        if root.is_some_and(|root| root.pin.kind == PinType::Meta && root.removed_at == removed.removed_at) {
-            let mut query = TrashQuery::default();
-            query.cid = Some(removed.pin.cid);
-            while let Some(page) = Trash::load(store)?.find(store, &mut query)? {
-                all.extend(page.into_iter().filter(|other| other.removed_at == removed.removed_at));
-            }
-        }
-        Ok(all)
     }
 
     /// Sets `owner` to the one that gets the request.

@@ -62,7 +62,23 @@ impl Feed {
         // For the others, that depends on the terms that the members have seen.
         let is_back = |removed: &Removed| !is_of_name(&removed.owner) && self.is_back(removed);
         page.retain(|removed| matches!(removed.pin.kind, PinType::Data | PinType::Meta) && !is_back(removed));
+        page.iter_mut()
+            .filter(|removed| removed.pin.kind == PinType::Meta)
+            .try_for_each(|root| self.raise_root(root))?;
         Ok(Some(page))
+    }
+
+    /// Gives a sharded root the life and the copies of the requests that were removed with it. Another crdt peer has taken those
+    /// at the time of its upload, and they cannot be restored next to it.
+    fn raise_root(&self, root: &mut Removed) -> Result<(), StoreError> {
+        let mut query = TrashQuery::default();
+        query.cid = Some(root.pin.cid);
+        query.since = Some(root.removed_at);
+        query.until = Some(root.removed_at);
+        while let Some(page) = Trash::load(&*self.store)?.find(&*self.store, &mut query)? {
+            page.iter().for_each(|other| requests::raise(&mut root.pin, &other.pin));
+        }
+        Ok(())
     }
 
     fn is_back(&self, removed: &Removed) -> bool {
