@@ -177,6 +177,20 @@ pub fn latest(store: &dyn DatastoreRead, cid: &Cid, owner: &Owner) -> Result<Opt
     Ok(read(store, number_in(&number))?.map(|(removed, _)| removed))
 }
 
+/// The latest removal of each request for a CID.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn of_content(store: &dyn DatastoreRead, cid: Cid) -> Result<Vec<Removed>, StoreError> {
+    let mut query = TrashQuery::default();
+    query.cid = Some(cid);
+    let mut all = Vec::new();
+    while let Some(page) = Trash::load(store)?.find(store, &mut query)? {
+        all.extend(page);
+    }
+    Ok(all)
+}
+
 fn last_entry(store: &dyn DatastoreRead, request: &[u8]) -> Result<Option<Entry>, StoreError> {
     let Some(number) = store.get(Table::Feed, request)? else { return Ok(None) };
     Ok(store

@@ -8,6 +8,7 @@ use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
+use cluster_core::pinset::sharded::Whole;
 use cluster_types::account::Fact;
 use cluster_types::trash::{Remains, Removed, Restored};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp};
@@ -15,16 +16,15 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const WAS_SHARDED: &str = "this content was pinned in shards, and its root is restored with the life and the copies of this \
-                           request: to have the request too, unpin the root, pin its CID without shards, and repeat the restore";
+const OTHER_FORM: &str = "this content is already pinned in another form, as a whole or in shards, or was when it was last \
+                          removed: check the expiry and the copies of that pin, and change them with `pin set`";
 
 impl MainCluster {
     pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
-        let root = blocking(|| trash::latest(&*self.parts.store, &removed.pin.cid, &Owner::SHARED))?;
-        let was_sharded =
-            root.is_some_and(|root| root.pin.kind == PinType::Meta && root.removed_at == removed.removed_at);
+        let has_other_form = self.has_other_form(&removed).await?;
         let (pin, shards, mut restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
+            _ if has_other_form => Err(ClusterError::Invalid(OTHER_FORM.into())),
             PinType::Meta if is_dry_run => self.pin_log.check_writable(),
             PinType::Meta => {
                 let order = ShardedOrder {
@@ -36,13 +36,22 @@ impl MainCluster {
                 };
                 self.log_sharded(order).await.map(drop)
             }
-            // Otherwise it could come first, and keep the root out.
-            _ if was_sharded && self.stored_pin(pin.cid).await?.is_none_or(|now| now.kind == PinType::Meta) => {
-                Err(ClusterError::Invalid(WAS_SHARDED.into()))
-            }
             _ => self.restore_request(&mut restored.owner, pin, is_dry_run).await,
         };
         Ok(with_outcome(restored, logged))
+    }
+
+    /// Content is pinned either as a whole or in shards. Its pin decides that, or else its last removal, so that the order of
+    /// the restores does not. A root wins against requests that were removed with it, unless its shards are gone.
+    async fn has_other_form(&self, removed: &Removed) -> Result<bool, ClusterError> {
+        let list = |pin: &Pin| Whole::of(pin).map(|whole| whole.list);
+        if let Some(existing) = self.stored_pin(removed.pin.cid).await? {
+            return Ok(list(&existing) != list(&removed.pin));
+        }
+        let all = blocking(|| trash::of_content(&*self.parts.store, removed.pin.cid))?;
+        let last = all.into_iter().max_by_key(|other| (other.removed_at, other.pin.kind == PinType::Meta));
+        let Some(last) = last.filter(|last| list(&last.pin) != list(&removed.pin)) else { return Ok(false) };
+        Ok(last.pin.kind != PinType::Meta || self.plan_restore(last).await?.2.content != Remains::Gone)
     }
 
     /// Sets `owner` to the one that gets the request.

@@ -575,3 +575,30 @@ fn a_root_is_restored_in_shards_although_a_request_for_it_as_a_whole_comes_first
         (vec![false, true], PinType::Meta, 3)
     );
 }
+
+#[test]
+fn content_is_restored_in_the_form_that_it_had_last() {
+    for last in [PinType::Meta, PinType::Data] {
+        let world = Sharded::with(&[1]);
+        let mut forms = [
+            (Owner::SHARED, world.pins()[&root(1)].clone()),
+            (Owner::user("ann"), Pin::new(root(1), super::cluster::copies(-1))),
+        ];
+        forms.sort_by_key(|(_, pin)| pin.kind == last);
+        assert!(world.unpin(root(1)));
+        for (owner, pin) in forms {
+            world.edit(vec![Edit::Request(owner, pin)]);
+            assert!(world.unpin(root(1)));
+        }
+        let trash: Vec<_> = world.cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list");
+
+        for is_dry_run in [true, false] {
+            let restore = |removed| world.cluster.ask(0, move |c| async move { c.restore(removed, is_dry_run).await });
+            let succeeded = trash.iter().rev().map(|removed| restore(removed.clone()).expect("tried").error.is_empty());
+            assert_eq!(Vec::from_iter(succeeded), [false, true], "{last:?}");
+        }
+
+        world.cluster.run(5);
+        assert_eq!(world.pins()[&root(1)].kind, last);
+    }
+}
