@@ -1,5 +1,6 @@
 //! Starts a real Kubo, if `IPFS_CLUSTER_TEST_KUBO` is the path of its program.
 
+use crate::OutputInTime as _;
 use cluster_types::{Cid, Multiaddr};
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -75,7 +76,7 @@ impl RealKubo {
             ("AutoTLS.Enabled", "false"),
         ] {
             // Older versions do not know all of these keys.
-            let _unknown = kubo.command(&["config", "--json", key, value]).output();
+            let _unknown = kubo.command(&["config", "--json", key, value]).output_in_time();
         }
         settings.iter().for_each(|(key, value)| kubo.run(&["config", "--json", key, value]));
         let mut daemon = kubo.command(&["daemon"]);
@@ -108,7 +109,7 @@ impl RealKubo {
     /// When it fails.
     #[must_use = "the output"]
     pub fn ask(&self, args: &[&str]) -> String {
-        let Output { status, stdout, stderr } = self.command(args).output().expect("ipfs runs");
+        let Output { status, stdout, stderr } = self.command(args).output_in_time().expect("ipfs runs");
         assert!(status.success(), "ipfs {args:?}: {}", String::from_utf8_lossy(&stderr));
         String::from_utf8(stdout).expect("text").trim().to_owned()
     }

@@ -4,6 +4,7 @@
 use crate::embedded::{disk_bytes, get, init, init_where};
 use crate::peer::{DEADLINE, Peer, READY, look_again, run_by, service, use_own_ports};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::{FakeKubo, Scripted};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -184,7 +185,7 @@ fn proc_a_daemon_that_dies_during_an_add_is_reported_and_nothing_is_pinned() {
     let (address, passed) = mortal(&kubo, 1 << 20);
     let mut command = service();
     command.arg("--config").arg(home.path()).args(["init", "--randomports"]);
-    let output = command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", &address).output().expect("init runs");
+    let output = command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", &address).output_in_time().expect("init runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     use_own_ports(home.path());
     let peer = Peer::start(home.path());
@@ -232,7 +233,7 @@ fn proc_a_full_disk_is_reported_and_adds_work_again_after_gc() {
     std::fs::create_dir(&place).expect("made");
     let mut tried = Command::new("unshare");
     tried.args(inside.get_args()).arg(&place).arg("true");
-    if !tried.output().is_ok_and(|output| output.status.success()) {
+    if !tried.output_in_time().is_ok_and(|output| output.status.success()) {
         return cluster_testkit::skip("cannot mount a file system in a namespace on this system");
     }
     // The disk must be full before the limit of the node is reached.

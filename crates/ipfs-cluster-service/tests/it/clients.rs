@@ -6,6 +6,7 @@
 use crate::embedded;
 use crate::peer::Peer;
 use crate::tenants::Member;
+use cluster_testkit::OutputInTime as _;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -48,7 +49,7 @@ fn proc_the_javascript_client_adds_pins_queries_and_unpins() {
     let (_peer, url) = peer(home.path());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/nftstorage.mjs");
 
-    let output = Command::new("node").arg(script).arg(client).arg(url).output().expect("node runs");
+    let output = Command::new("node").arg(script).arg(client).arg(url).output_in_time().expect("node runs");
 
     assert!(output.status.success() && said(&output).contains("all is well"), "{}", said(&output));
 }
@@ -74,7 +75,7 @@ fn proc_no_request_that_our_openapi_document_allows_or_forbids_breaks_the_server
     let hooks = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/schemathesis_hooks.py");
     command.env("SCHEMATHESIS_HOOKS", hooks);
     // It stores what it has learned in its working directory.
-    let output = command.current_dir(home.path()).output().expect("schemathesis runs");
+    let output = command.current_dir(home.path()).output_in_time().expect("schemathesis runs");
 
     let said = said(&output);
     assert!(output.status.success(), "{said}");
@@ -115,7 +116,7 @@ fn proc_the_pinning_service_is_compliant_for_a_tenant() {
         .arg(copy.join("dist/src/index.js"))
         .args(["-s", &endpoint, token.trim_start_matches("Bearer ")])
         .current_dir(&copy);
-    let output = command.output().expect("node runs");
+    let output = command.output_in_time().expect("node runs");
 
     let report = copy.join("dist/docs/127.0.0.1.json");
     let report = std::fs::read(&report).unwrap_or_else(|error| panic!("no report: {error}\n{}", said(&output)));

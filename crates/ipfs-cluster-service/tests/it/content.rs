@@ -126,11 +126,13 @@ async fn proc_a_daemon_error_is_shown_verbatim_and_the_pin_is_retried() {
     *kubo.world() =
         cluster_testkit::kubo::World { refuse_pins_late: Some("a block is gone".into()), ..Default::default() };
     client.recover(&cid, false).await.expect("retried");
+    let begun = Instant::now();
     loop {
         let error = until(&client, &cid, TrackerStatus::PIN_ERROR).await;
         if error.contains("a block is gone") {
             break;
         }
+        look_again(begun, format_args!("the error stays: {error}"));
     }
 
     kubo.world().refuse_pins_late = None;

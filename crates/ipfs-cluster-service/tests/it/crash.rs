@@ -74,6 +74,7 @@ async fn proc_no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
         let work: Vec<_> = work.collect();
         // The peer is killed after a different number of answers in each round, so that it happens at different times.
         let wanted = acknowledged + 100 + (round * 37 % 200) as usize;
+        let begun = std::time::Instant::now();
         loop {
             let so_far = {
                 let known = known.lock();
@@ -82,6 +83,7 @@ async fn proc_no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
             if so_far >= wanted {
                 break;
             }
+            assert!(begun.elapsed() < crate::peer::DEADLINE, "only {so_far} of {wanted} changes were acknowledged");
             tokio::task::yield_now().await;
         }
         peer.kill();

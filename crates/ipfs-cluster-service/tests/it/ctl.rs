@@ -3,6 +3,7 @@
 use crate::follower::serve;
 use crate::peer::{Peer, free_port};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 
 #[test]
@@ -75,7 +76,7 @@ fn proc_the_programs_exit_quietly_on_a_broken_pipe() {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
 
-        let run = program.args(["completions", "bash"]).stdout(writer).output().expect("the program runs");
+        let run = program.args(["completions", "bash"]).stdout(writer).output_in_time().expect("the program runs");
 
         assert_eq!((run.status.code(), String::from_utf8_lossy(&run.stderr).as_ref()), (Some(141), ""));
     }
@@ -88,8 +89,8 @@ fn proc_completions_and_manual_pages_are_generated_from_the_definitions() {
         (crate::peer::ctl(), crate::peer::ctl(), "ipfs-cluster-ctl", "ipfs-cluster-ctl-pin-add.1"),
         (crate::peer::service(), crate::peer::service(), "ipfs-cluster-service", "ipfs-cluster-service-state-import.1"),
     ] {
-        let made = completions.args(["completions", "zsh"]).output().expect("the program runs");
-        let wrote = manual.arg("man").arg(folder.path()).output().expect("the program runs");
+        let made = completions.args(["completions", "zsh"]).output_in_time().expect("the program runs");
+        let wrote = manual.arg("man").arg(folder.path()).output_in_time().expect("the program runs");
 
         assert!(String::from_utf8_lossy(&made.stdout).starts_with(&format!("#compdef {name}")), "{made:?}");
         assert!(wrote.status.success(), "{wrote:?}");

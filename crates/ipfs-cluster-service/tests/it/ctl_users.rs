@@ -1,6 +1,7 @@
 //! The commands for users, tenants, the trash and single options.
 
 use crate::peer::{CtlRun, Peer, ctl, look_again, run_by, service, use_own_ports};
+use cluster_testkit::OutputInTime as _;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Seek, Write};
 use std::process::Command;
@@ -20,7 +21,8 @@ impl Team {
         let folder = tempfile::tempdir().expect("a folder");
         let mut init = service();
         init.env("CLUSTER_STATESYNCINTERVAL", "1s");
-        let init = init.arg("--config").arg(folder.path()).args(["init", "--embedded", "--randomports"]).output();
+        let init =
+            init.arg("--config").arg(folder.path()).args(["init", "--embedded", "--randomports"]).output_in_time();
         assert!(init.expect("init runs").status.success());
         use_own_ports(folder.path());
         let team = Self { peer: Peer::start(folder.path()), _folder: folder };

@@ -6,6 +6,7 @@ use crate::place::Place;
 use crate::raft_cluster::pin_until;
 use cluster_client::upload::{Take, entries_of};
 use cluster_client::{Client, Upload};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::disk::{Disk, DiskFault};
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::AddParams;
@@ -43,7 +44,7 @@ async fn proc_a_peer_with_a_full_or_failing_disk_serves_reads_names_the_fault_an
                 .arg("--config")
                 .arg(home.path())
                 .args(["state", "export", "--running"])
-                .output()
+                .output_in_time()
                 .expect("it runs");
             assert!(String::from_utf8_lossy(&export.stdout).contains(&cid(0).to_string()), "{consensus}: {export:?}");
             disk.set(None);
@@ -153,7 +154,7 @@ async fn proc_a_flipped_bit_among_acknowledged_changes_keeps_the_peer_from_start
     journal[at] ^= 1;
     std::fs::write(&path, &journal).expect("written");
 
-    let refused = service().arg("--config").arg(home.path()).arg("daemon").output().expect("it runs");
+    let refused = service().arg("--config").arg(home.path()).arg("daemon").output_in_time().expect("it runs");
 
     let said = String::from_utf8_lossy(&refused.stderr);
     let (_, rest) = said.split_once("0.jnl is damaged at byte ").unwrap_or_else(|| panic!("{said}"));
@@ -162,6 +163,7 @@ async fn proc_a_flipped_bit_among_acknowledged_changes_keeps_the_peer_from_start
     // The last resort of docs/operations/recovery.md.
     let length: usize = rest.split(',').next().and_then(|number| number.parse().ok()).expect("a number");
     std::fs::write(&path, &journal[..length]).expect("written");
-    let export = service().arg("--config").arg(home.path()).args(["state", "export"]).output().expect("it runs");
+    let export =
+        service().arg("--config").arg(home.path()).args(["state", "export"]).output_in_time().expect("it runs");
     assert_eq!(String::from_utf8_lossy(&export.stdout).lines().count(), 20);
 }

@@ -4,6 +4,7 @@ use crate::crdt_cluster::{ALONE, can_choose, until};
 use crate::peer::{CtlRun, Peer, ctl};
 use crate::place::{Place, port_of};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::RealKubo;
 use cluster_types::BandwidthByProtocol;
 use serde_json::json;
@@ -96,7 +97,7 @@ fn read_back_at_a_peer_without_a_copy(kubos: [Option<&RealKubo>; 2]) {
 
     fs::write(&file, tree::bytes(2, 1_500_000)).expect("written");
     let sharded = add(&["--shard", "--shard-size=600000", text(&file)]);
-    let printed = ctl().args(["--host", &other.api, "cat", &sharded]).output().expect("it runs");
+    let printed = ctl().args(["--host", &other.api, "cat", &sharded]).output_in_time().expect("it runs");
     assert!(printed.status.success() && printed.stdout == tree::bytes(2, 1_500_000));
 }
 

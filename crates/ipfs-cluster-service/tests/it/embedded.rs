@@ -3,6 +3,7 @@
 
 use crate::peer::{DEADLINE, Peer, READY, ctl, free_port, look_again, service, use_own_ports};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use http_body_util::{BodyExt, Empty};
 use std::net::TcpStream;
 use std::path::Path;
@@ -27,7 +28,7 @@ pub(crate) fn init_where(folder: &Path, keys: &[(&str, &str)]) {
     let mut command = service();
     command.arg("--config").arg(folder).args(["init", "--embedded", "--randomports"]);
     command.envs(keys.iter().map(|(key, value)| (format!("CLUSTER_EMBEDDED_{key}"), value)));
-    let output = command.output().expect("init runs");
+    let output = command.output_in_time().expect("init runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     use_own_ports(folder);
 }
@@ -151,7 +152,7 @@ fn add_until_killed(api: &str, folder: &Path, round: u64, told: &std::sync::mpsc
         std::fs::write(&path, &content).expect("a file");
         let mut command = ctl();
         let args = ["--host", api, "add", "-Q", path.to_str().expect("a path")];
-        let output = command.args(args).output().expect("the tool runs");
+        let output = command.args(args).output_in_time().expect("the tool runs");
         if !output.status.success() {
             return;
         }

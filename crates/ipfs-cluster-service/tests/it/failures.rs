@@ -1,6 +1,7 @@
 //! Errors explain what to do, and nothing is lost.
 
 use crate::peer::{Peer, init, service};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 use std::net::TcpListener;
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::path::Path;
 fn refused(folder: &Path, variables: &[(&str, &str)]) -> String {
     let mut command = service();
     command.arg("--config").arg(folder).arg("daemon").envs(variables.iter().copied());
-    let output = command.output().expect("the program runs");
+    let output = command.output_in_time().expect("the program runs");
     assert_eq!(output.status.code(), Some(1), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!text.contains("panicked"), "{text}");
@@ -60,7 +61,7 @@ fn proc_a_missing_identity_can_be_created_without_a_new_configuration() {
     assert!(text.contains("identity.json is missing") && text.contains(" init, and answer n"), "{text}");
     let mut command = service();
     command.arg("--config").arg(home.path()).arg("init").stdin(std::process::Stdio::null());
-    assert!(command.output().expect("the program runs").status.success());
+    assert!(command.output_in_time().expect("the program runs").status.success());
 
     assert!(identity.exists());
     assert_eq!(std::fs::read(&configuration).expect("read"), before);
@@ -92,8 +93,11 @@ fn proc_an_identity_in_variables_needs_no_file() {
 
     let mut command = service();
     command.arg("--config").arg(home.path()).args(["state", "export"]).current_dir(home.path());
-    let output =
-        command.env("CLUSTER_ID", id).env("CLUSTER_PRIVATEKEY", private_key).output().expect("the program runs");
+    let output = command
+        .env("CLUSTER_ID", id)
+        .env("CLUSTER_PRIVATEKEY", private_key)
+        .output_in_time()
+        .expect("the program runs");
 
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
@@ -105,7 +109,7 @@ fn proc_an_invalid_identity_leaves_no_files_behind() {
     let mut command = service();
     command.arg("--config").arg(home.path()).arg("init").env("CLUSTER_ID", "nobody");
 
-    assert_eq!(command.output().expect("the program runs").status.code(), Some(1));
+    assert_eq!(command.output_in_time().expect("the program runs").status.code(), Some(1));
     assert_eq!(std::fs::read_dir(home.path()).expect("home").count(), 0);
 }
 

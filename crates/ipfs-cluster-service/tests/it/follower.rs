@@ -7,6 +7,7 @@ use crate::peer::{Peer, ctl, look_again, sibling_program};
 use crate::pins::{cid, named};
 use crate::place::{Place, read};
 use crate::raft_cluster::{has_all, start_all, three};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::PinOptions;
 use serde_json::{Value, json};
@@ -57,7 +58,7 @@ impl Follower {
     /// Runs the command-line tool against the follower. Returns all output, and whether it succeeded.
     fn ctl(&self, args: &[&str]) -> (String, bool) {
         let mut command = ctl();
-        let output = command.args(["--host", &format!("/unix/{}", self.socket.display())]).args(args).output();
+        let output = command.args(["--host", &format!("/unix/{}", self.socket.display())]).args(args).output_in_time();
         let output = output.expect("the tool runs");
         let text = [output.stdout, output.stderr].concat();
         (String::from_utf8_lossy(&text).into_owned(), output.status.success())
@@ -132,7 +133,7 @@ const ROOM: u64 = 3_000_000;
 /// The follower's list: the number of pins with each status and name.
 fn listed(folder: &Path) -> BTreeMap<(String, String), usize> {
     let mut command = follow();
-    let output = command.arg("--config").arg(folder).args(["tc", "list"]).env("HOME", folder).output();
+    let output = command.arg("--config").arg(folder).args(["tc", "list"]).env("HOME", folder).output_in_time();
     let mut found = BTreeMap::new();
     for line in String::from_utf8_lossy(&output.expect("it runs").stdout).lines() {
         let mut words = line.split_whitespace().map(str::to_owned);

@@ -4,6 +4,7 @@ use crate::embedded::{disk_bytes, get, init, until};
 use crate::peer::{CtlRun, Peer, memory_peak, service};
 use crate::tree;
 use bytes::Bytes;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::{FakeKubo, Scripted};
 use dag::file::{FileBuilder, Options};
 use std::io::{BufRead, BufReader, Write};
@@ -57,7 +58,7 @@ fn import_command(folder: &Path, args: &[&str]) -> Command {
 }
 
 fn import(folder: &Path, args: &[&str]) -> Run {
-    let output = import_command(folder, args).output().expect("the program runs");
+    let output = import_command(folder, args).output_in_time().expect("the program runs");
     Run {
         code: output.status.code().unwrap_or(-1),
         roots: String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect(),
@@ -361,7 +362,7 @@ impl Kubo {
         let program = cluster_testkit::RealKubo::program()?;
         let folder = tempfile::tempdir().expect("temp folder");
         let run = |args: &[&str]| {
-            let output = command(&program, folder.path()).args(args).output().expect("ipfs runs");
+            let output = command(&program, folder.path()).args(args).output_in_time().expect("ipfs runs");
             assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         };
         run(&["init"]);

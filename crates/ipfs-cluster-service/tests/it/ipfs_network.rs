@@ -5,6 +5,7 @@ use crate::embedded::add;
 use crate::machines::Machines;
 use crate::peer::Peer;
 use crate::place::Place;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::real_kubo::RealKubo;
 use serde_json::json;
 use std::io::{BufRead, BufReader};
@@ -119,7 +120,7 @@ fn kubo_fetches_through_a_router(listen: &str, punches_holes: bool) {
     ];
     let kubo = RealKubo::start_by(Some(&launcher), "dht", &settings).expect("there is a program");
 
-    let read = kubo.command(&["--timeout", "100s", "cat", &offer.cid]).output().expect("ipfs runs");
+    let read = kubo.command(&["--timeout", "100s", "cat", &offer.cid]).output_in_time().expect("ipfs runs");
 
     assert!(read.stdout == crate::tree::bytes(1, FILE_BYTES), "{}", String::from_utf8_lossy(&read.stderr));
 }

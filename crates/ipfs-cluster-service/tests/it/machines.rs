@@ -2,6 +2,7 @@
 //! own, and can be behind a router like those in homes. Nothing here touches the network of the system.
 
 use crate::peer::run_by;
+use cluster_testkit::OutputInTime as _;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 
@@ -111,7 +112,8 @@ impl Machines {
 
     /// Runs a script with these arguments in the namespace that contains the machines.
     pub(crate) fn run(&self, script: &str, args: &[&str]) {
-        let output = self.in_namespace().args(["sh", "-ec", script, "sh"]).args(args).output().expect("nsenter runs");
+        let output =
+            self.in_namespace().args(["sh", "-ec", script, "sh"]).args(args).output_in_time().expect("nsenter runs");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 

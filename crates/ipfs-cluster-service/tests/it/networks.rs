@@ -6,6 +6,7 @@ use crate::machines::Machines;
 use crate::peer::DEADLINE;
 use crate::pins::{cid, named};
 use crate::place::Place;
+use cluster_testkit::OutputInTime as _;
 use serde_json::json;
 use std::process::Command;
 use std::sync::Arc;
@@ -74,7 +75,7 @@ fn wait_for_connection(machines: &Machines, name: &str, ip: &str) {
     list.args(["--no-header", "--tcp", "--numeric", "state", "established", "dst", ip]);
     let (begun, mut before) = (Instant::now(), Vec::new());
     loop {
-        let output = machines.on(name, &list).output().expect("ss runs");
+        let output = machines.on(name, &list).output_in_time().expect("ss runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let ends = |line: &str| line.split_whitespace().skip(2).collect::<Vec<_>>().join(" ");
         let now: Vec<String> = String::from_utf8_lossy(&output.stdout).lines().map(ends).collect();

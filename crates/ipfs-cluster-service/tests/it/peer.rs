@@ -2,6 +2,7 @@
 
 use crate::place::read;
 use cluster_client::{Client, Host};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -10,7 +11,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// Longer than any start or stop should take, even on a busy machine.
@@ -91,7 +92,8 @@ pub(crate) fn init_with(folder: &Path, kubo: &FakeKubo, args: &[&str]) {
 /// The same, with another program.
 pub(crate) fn init_by(mut command: Command, folder: &Path, kubo: &FakeKubo, args: &[&str]) {
     command.arg("--config").arg(folder).args(["init", "--randomports"]).args(args);
-    let output = command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", kubo.multiaddr()).output().expect("init runs");
+    let output =
+        command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", kubo.multiaddr()).output_in_time().expect("init runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     use_own_ports(folder);
 }
@@ -238,7 +240,15 @@ impl Peer {
 
     /// Waits for the end of the log, and returns the lines that have not been read.
     pub(crate) fn rest_of_log(&self) -> Vec<String> {
-        self.log.iter().collect()
+        let begun = Instant::now();
+        let mut lines = Vec::new();
+        loop {
+            match self.log.recv_timeout(DEADLINE.saturating_sub(begun.elapsed())) {
+                Ok(line) => lines.push(line),
+                Err(RecvTimeoutError::Disconnected) => return lines,
+                Err(RecvTimeoutError::Timeout) => panic!("the peer does not end:\n{}", lines.join("\n")),
+            }
+        }
     }
 
     /// Creates a client for the peer.
@@ -299,7 +309,7 @@ pub(crate) struct CtlRun {
 impl CtlRun {
     /// Runs this command until it ends.
     pub(crate) fn of(tool: &mut Command) -> Self {
-        let output = tool.output().expect("the tool runs");
+        let output = tool.output_in_time().expect("the tool runs");
         Self {
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
             stderr: String::from_utf8_lossy(&output.stderr).into_owned(),

@@ -4,6 +4,7 @@ use crate::crdt_cluster::until;
 use crate::peer::{Peer, init};
 use crate::place::Place;
 use crate::{embedded, tree};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::RealKubo;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::{Value, json};
@@ -144,7 +145,7 @@ fn proc_a_real_kubo_keeps_a_replaced_version_until_a_later_one_is_complete() {
 
     let (first, content) = replace_twice_and_collect(&peer, place.path());
 
-    let read = || kubo.command(&["cat", "--offline", &first]).output().expect("it runs");
+    let read = || kubo.command(&["cat", "--offline", &first]).output_in_time().expect("it runs");
     assert!(read().stdout == content);
     assert_eq!(kubo.ask(&["files", "ls", "/"]).trim(), "");
     assert_eq!(peer.ctl(&["pin", "rm", "--wait", &cid(2)]).code, 0);

@@ -8,6 +8,7 @@ use crate::peer::{CtlRun, Peer, ctl, free_port, look_again, service};
 use crate::place::Place;
 use crate::transfers::{add_at, cluster};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::real_kubo::RealKubo;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -24,7 +25,7 @@ fn status(peer: &Peer, path: &str, headers: &[&str]) -> u16 {
     curl.args(["--silent", "--noproxy", "*", "--output", "/dev/null", "--write-out", "%{http_code}"]);
     curl.args(headers.iter().flat_map(|header| ["--header", header]));
     let output =
-        curl.arg(format!("{}{path}", peer.gateway.as_deref().expect("a gateway"))).output().expect("curl runs");
+        curl.arg(format!("{}{path}", peer.gateway.as_deref().expect("a gateway"))).output_in_time().expect("curl runs");
     if output.status.success() { String::from_utf8_lossy(&output.stdout).parse().expect("a status") } else { 0 }
 }
 
@@ -137,9 +138,17 @@ fn proc_a_kubo_gets_no_denied_block_and_gives_none_to_a_gateway_for_the_cluster_
     let foreign = kubo.add(&[], b"of a stranger").to_string();
 
     assert!(
-        kubo.command(&["cat", &format!("{site}/good")]).output().expect("ipfs runs").stdout == tree::bytes(2, 600_000)
+        kubo.command(&["cat", &format!("{site}/good")]).output_in_time().expect("ipfs runs").stdout
+            == tree::bytes(2, 600_000)
     );
-    assert!(!kubo.command(&["--timeout", "3s", "block", "stat", &bad]).output().expect("ipfs runs").status.success());
+    assert!(
+        !kubo
+            .command(&["--timeout", "3s", "block", "stat", &bad])
+            .output_in_time()
+            .expect("ipfs runs")
+            .status
+            .success()
+    );
     assert!(get(&peers[1], &format!("/ipfs/{site}/good")) == tree::bytes(2, 600_000));
     // The last two have their content in their CIDs: a word, and nothing.
     let statuses = [&foreign, "bafkqabdxn5zgi", "bafkqaaa"].map(|cid| status(&peers[1], &format!("/ipfs/{cid}"), &[]));
@@ -193,7 +202,12 @@ fn proc_a_kubo_finds_the_holder_of_a_pin_with_only_the_gateway_as_its_router() {
     ];
     let kubo = RealKubo::start_by(Some(&machines.on("kubo", &Command::new("env"))), "delegated", &settings);
 
-    let read = kubo.as_ref().expect("it runs").command(&["--timeout", "60s", "cat", &cid]).output().expect("ipfs runs");
+    let read = kubo
+        .as_ref()
+        .expect("it runs")
+        .command(&["--timeout", "60s", "cat", &cid])
+        .output_in_time()
+        .expect("ipfs runs");
 
     assert!(read.stdout == content, "{}", String::from_utf8_lossy(&read.stderr));
 }
@@ -215,7 +229,7 @@ fn proc_helia_fetches_and_verifies_content_with_only_the_gateway_as_its_router()
     let mut node = Command::new(node);
     node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/helia.mjs")).arg(helia);
     node.args(["http://127.0.0.1:8080", &format!("ipfs://{site}/page/index.html")]);
-    let read = machines.on("alone", &node).output().expect("node runs");
+    let read = machines.on("alone", &node).output_in_time().expect("node runs");
 
     assert!(read.stdout == tree::bytes(3, 600_000), "{}", String::from_utf8_lossy(&read.stderr));
 }

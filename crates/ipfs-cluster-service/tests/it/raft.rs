@@ -3,6 +3,7 @@
 use crate::peer::{DEADLINE, Peer, init, init_with, service};
 use crate::pins::{cid, named};
 use crate::state::{EXPORT, export, import, state};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 use std::path::Path;
 use std::time::Instant;
@@ -17,7 +18,7 @@ fn configure(folder: &Path, section: &str, value: serde_json::Value) {
 }
 
 fn run(folder: &Path, args: &[&str]) -> std::process::Output {
-    service().arg("--config").arg(folder).args(args).output().expect("the program runs")
+    service().arg("--config").arg(folder).args(args).output_in_time().expect("the program runs")
 }
 
 #[tokio::test(flavor = "multi_thread")]

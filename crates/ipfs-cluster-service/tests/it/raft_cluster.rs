@@ -6,6 +6,7 @@ use crate::pins::{cid, named};
 use crate::place::Place;
 use crate::state::state;
 use cluster_datastore::{FjallOptions, FjallStore};
+use cluster_testkit::OutputInTime as _;
 use cluster_types::store::{DatastoreRead, DatastoreReadExt, Table};
 use futures::StreamExt;
 use serde_json::json;
@@ -242,7 +243,7 @@ fn proc_an_invalid_bootstrap_address_is_rejected_by_name() {
     let place = founder();
     let mut command: Command = service();
     command.arg("--config").arg(place.path()).args(["daemon", "--bootstrap", "/ip4/127.0.0.1/tcp/9096"]);
-    let output = command.stdin(Stdio::null()).output().expect("the program runs");
+    let output = command.stdin(Stdio::null()).output_in_time().expect("the program runs");
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.contains("(/ip4/127.0.0.1/tcp/9096): it does not end with /p2p/"), "{text}");

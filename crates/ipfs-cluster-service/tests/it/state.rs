@@ -1,6 +1,7 @@
 //! Exports and imports a pinset, in the reference's format.
 
 use crate::peer::{Peer, init, service};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::PinOptions;
 use std::path::Path;
@@ -10,7 +11,7 @@ use std::process::Output;
 pub(crate) const EXPORT: &str = include_str!("../data/state-export.ndjson");
 
 pub(crate) fn state(folder: &Path, args: &[&str]) -> Output {
-    service().arg("--config").arg(folder).arg("state").args(args).output().expect("the program runs")
+    service().arg("--config").arg(folder).arg("state").args(args).output_in_time().expect("the program runs")
 }
 
 pub(crate) fn export(folder: &Path) -> String {
@@ -88,7 +89,7 @@ fn proc_the_global_force_flag_applies_to_subcommands() {
     let asked = state(home.path(), &["cleanup"]);
     assert!(asked.status.success() && export(home.path()) == EXPORT, "nobody said yes: {asked:?}");
     let forced =
-        service().arg("-f").arg("--config").arg(home.path()).args(["state", "cleanup"]).output().expect("runs");
+        service().arg("-f").arg("--config").arg(home.path()).args(["state", "cleanup"]).output_in_time().expect("runs");
 
     assert!(forced.status.success(), "{forced:?}");
     assert_eq!(export(home.path()), "");
@@ -103,7 +104,13 @@ fn proc_the_secret_can_be_read_from_a_separate_file() {
     let folder = home.path().join("peer");
     let run = |args: &[&str]| {
         let mut program = service();
-        program.env("CLUSTER_SECRET_FILE", &file).arg("--config").arg(&folder).args(args).output().expect("it runs")
+        program
+            .env("CLUSTER_SECRET_FILE", &file)
+            .arg("--config")
+            .arg(&folder)
+            .args(args)
+            .output_in_time()
+            .expect("it runs")
     };
 
     assert!(run(&["init"]).status.success());

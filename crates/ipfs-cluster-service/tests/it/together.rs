@@ -3,6 +3,7 @@
 
 use crate::peer::{DEADLINE, ctl, look_again, service};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Stdio};
@@ -58,7 +59,7 @@ impl Together {
     }
 
     fn ctl(&self, peer: usize, args: &[&str]) -> String {
-        let output = ctl().args(["--host", &self.apis[peer]]).args(args).output().expect("the tool runs");
+        let output = ctl().args(["--host", &self.apis[peer]]).args(args).output_in_time().expect("the tool runs");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 

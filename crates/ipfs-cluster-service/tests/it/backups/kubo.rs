@@ -4,6 +4,7 @@ use super::{Cluster, expect, in_folder, start};
 use crate::peer::{CtlRun, Peer};
 use crate::place::Place;
 use crate::repairs::manual::Procedure;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::RealKubo;
 use serde_json::json;
 use std::path::Path;
@@ -12,7 +13,7 @@ use std::process::Command;
 fn compare(kubo: &RealKubo, files: &super::Files) {
     kubo.run(&["repo", "gc"]);
     for (path, bytes) in files {
-        let read = kubo.command(&["cat", "--offline", &path.replace("%20", " ")]).output().expect("ipfs runs");
+        let read = kubo.command(&["cat", "--offline", &path.replace("%20", " ")]).output_in_time().expect("ipfs runs");
         assert!(read.stdout == *bytes, "{path}: {}", String::from_utf8_lossy(&read.stderr));
     }
 }

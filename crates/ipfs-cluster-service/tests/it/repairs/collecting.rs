@@ -6,6 +6,7 @@ use crate::embedded::get;
 use crate::metrics::{until_worker, worker};
 use crate::peer::Peer;
 use crate::state::state;
+use cluster_testkit::OutputInTime as _;
 use std::process::Command;
 
 #[test]
@@ -112,7 +113,7 @@ fn proc_blocks_of_a_pin_that_lacks_copies_are_kept_at_any_peer() {
 /// Sends a command to the proxy of a peer, and returns what has arrived after three seconds.
 fn at_proxy(cluster: &Cluster, at: usize, secs: &str, command: &str) -> String {
     let url = format!("http://{}/api/v0/{command}", cluster.proxy(at));
-    let answer = Command::new("curl").args(["-s", "-m", secs, "-X", "POST", &url]).output().expect("curl runs");
+    let answer = Command::new("curl").args(["-s", "-m", secs, "-X", "POST", &url]).output_in_time().expect("curl runs");
     String::from_utf8_lossy(&answer.stdout).into_owned()
 }
 

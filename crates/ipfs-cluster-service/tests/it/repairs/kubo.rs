@@ -4,6 +4,7 @@ use crate::crdt_cluster::until;
 use crate::peer::Peer;
 use crate::place::Place;
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::RealKubo;
 use serde_json::json;
 use std::fs;
@@ -102,7 +103,7 @@ fn proc_nothing_is_collected_if_a_kubo_has_lost_a_pin_and_its_root_and_the_track
             for args in [["export", "-f"], ["import", "--force"]] {
                 let mut state = crate::peer::service();
                 state.arg("-c").arg(place.path()).arg("state").args(args).arg(place.path().join("pins.json"));
-                assert!(state.output().expect("it runs").status.success());
+                assert!(state.output_in_time().expect("it runs").status.success());
             }
         } else {
             place.configure(&[], |file| file["pin_tracker"] = json!({"maptracker": {}}));

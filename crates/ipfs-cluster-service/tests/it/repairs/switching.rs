@@ -4,6 +4,7 @@ use super::Cluster;
 use super::manual::Procedure;
 use crate::crdt_cluster::until;
 use crate::place::port_of;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::real_kubo::RealKubo;
 use serde_json::Value;
 
@@ -67,7 +68,7 @@ fn proc_content_survives_a_switch_to_kubo_and_back() {
     until(cluster.peer(0), &["health"], |health| health.contains("ok"));
     cluster.ctl(0, &["ipfs", "gc"]);
     for file in &cluster.files {
-        let read = kubo.command(&["cat", "--offline", &file.cid]).output().expect("ipfs runs");
+        let read = kubo.command(&["cat", "--offline", &file.cid]).output_in_time().expect("ipfs runs");
         assert!(read.stdout == file.content, "{}", file.cid);
     }
 

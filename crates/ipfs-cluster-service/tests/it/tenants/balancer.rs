@@ -5,6 +5,7 @@ use crate::crdt_cluster::{ALONE, can_choose};
 use crate::peer::free_port;
 use crate::reverse_proxies::{Running, installed, set_up_nginx};
 use crate::tree;
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::RealKubo;
 use serde_json::json;
 use std::process::{Command, Stdio};
@@ -64,6 +65,6 @@ fn proc_two_tenants_pin_from_their_kubos_through_nginx_while_a_peer_is_killed() 
         }
     }
     members[1].set_user("bob", &json!({"quota_pins": 1}));
-    let refused = kubos[1].command(&["pin", "remote", "add", "--service=team", &later]).output().unwrap();
+    let refused = kubos[1].command(&["pin", "remote", "add", "--service=team", &later]).output_in_time().unwrap();
     assert!(String::from_utf8_lossy(&refused.stderr).contains("1 of 1 pins"), "{refused:?}");
 }
