@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Ends a test program that hangs. Its output then names the tests that have run for more than a minute.
+/// Ends a test program that hangs.
 const TIME_LIMIT: &str =
     r#"--config=target.'cfg(target_os = "linux")'.runner=["timeout", "--foreground", "--verbose", "40m"]"#;
 
@@ -30,13 +30,19 @@ impl Tally {
     /// Runs `cargo test` for the workspace, with these further arguments.
     pub(crate) fn run(&self, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
         let mut cargo = self.command(args, variables).stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
+        let mut unfinished = BTreeSet::new();
         for line in BufReader::new(cargo.stdout.take().context("cargo has no output")?).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
             self.count(&line);
+            note_unfinished(&mut unfinished, &line);
             println!("{line}");
         }
         let status = cargo.wait()?;
-        ensure!(status.success(), "cargo test {} ended with {status}", args.join(" "));
+        ensure!(
+            status.success(),
+            "cargo test {} ended with {status}; unfinished tests: {unfinished:?}",
+            args.join(" ")
+        );
         Ok(())
     }
 
@@ -63,6 +69,15 @@ impl Tally {
     }
 }
 
+/// Keeps the names of the tests that have run for more than a minute, and have no result yet.
+fn note_unfinished(tests: &mut BTreeSet<String>, line: &str) {
+    match line.strip_prefix("test ").and_then(|rest| rest.split_once(' ')) {
+        Some((name, rest)) if rest.starts_with("has been running") => drop(tests.insert(name.to_owned())),
+        Some((name, _)) => drop(tests.remove(name)),
+        None => {}
+    }
+}
+
 /// Reads the last line of a test program.
 fn passed_in(line: &str) -> Option<usize> {
     line.strip_prefix("test result: ok. ")?.split_once(" passed")?.0.parse().ok()
@@ -79,6 +94,17 @@ fn summary(finished: usize, skipped: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_test_is_unfinished_until_it_has_a_result() {
+        let mut tests = BTreeSet::new();
+        let output =
+            "test a has been running for over 60 seconds\ntest b has been running for over 60 seconds\ntest a ... ok";
+
+        output.lines().for_each(|line| note_unfinished(&mut tests, line));
+
+        assert_eq!(tests, BTreeSet::from(["b".to_owned()]));
+    }
 
     #[test]
     fn a_skipped_test_is_counted_once_and_not_as_passed() {
