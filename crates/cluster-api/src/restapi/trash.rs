@@ -41,9 +41,11 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
     let unseen = rpc.call::<Accounts::CheckTrash>(Target::Local, choice.query.clone()).await.transpose();
     let limit = choice.limit.unwrap_or(usize::MAX);
     let is_dry_run = request.is_dry_run();
+    let chosen = choice.query.clone();
     let restored = choice.entries(api).map_ok(move |removed| {
         let rpc = rpc.clone();
-        async move { rpc.call::<Accounts::Restore>(Target::Local, (removed, is_dry_run)).await }
+        let chosen = chosen.clone();
+        async move { rpc.call::<Accounts::RestoreAmong>(Target::Local, (chosen, removed, is_dry_run)).await }
     });
     let restored = restored.try_buffered(RESTORED_AT_ONCE).chain(stream::iter(unseen)).take(limit);
     let restored = restored.chain(stream::iter(behind.map(Err)));

@@ -127,7 +127,17 @@ pub trait Pins: Send + Sync + 'static {
     async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError>;
 
     /// Restores an entry of the trash. A dry run only looks for the content.
-    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError>;
+    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
+        self.restore_among(TrashQuery::default(), removed, is_dry_run).await
+    }
+
+    /// The same for one of the `chosen` entries. If they have the same content in several forms, only one is restored.
+    async fn restore_among(
+        &self,
+        chosen: TrashQuery,
+        removed: Removed,
+        is_dry_run: bool,
+    ) -> Result<Restored, ClusterError>;
 
     /// Begins an upload, unless the quota is used up. `None`: uploads in this scope are not counted.
     fn upload(&self) -> Result<Option<Arc<dyn Upload>>, ClusterError>;

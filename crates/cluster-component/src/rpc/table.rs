@@ -400,6 +400,9 @@ rpc_table! {
         Closed unary CheckTrash (TrashQuery) -> Option<Restored> = for pins |_c, query| pins.check_trash(query);
         /// Restores a request from the trash, or only looks for its content.
         Closed unary Restore ((Removed, bool)) -> Restored = for pins |_c, (removed, is_dry_run)| pins.restore(removed, is_dry_run);
+        /// The same for one of the entries that a query chooses.
+        Closed unary RestoreAmong ((TrashQuery, Removed, bool)) -> Restored =
+            for pins |_c, (chosen, removed, is_dry_run)| pins.restore_among(chosen, removed, is_dry_run);
     }
     /// Backups. The reference has none.
     Backups {

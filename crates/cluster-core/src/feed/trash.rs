@@ -177,13 +177,11 @@ pub fn latest(store: &dyn DatastoreRead, cid: &Cid, owner: &Owner) -> Result<Opt
     Ok(read(store, number_in(&number))?.map(|(removed, _)| removed))
 }
 
-/// The latest removal of each request for a CID.
+/// All entries that a query chooses. It should name a CID, so that they are few.
 ///
 /// # Errors
 /// When the store cannot be read.
-pub fn of_content(store: &dyn DatastoreRead, cid: Cid) -> Result<Vec<Removed>, StoreError> {
-    let mut query = TrashQuery::default();
-    query.cid = Some(cid);
+pub fn all(store: &dyn DatastoreRead, mut query: TrashQuery) -> Result<Vec<Removed>, StoreError> {
     let mut all = Vec::new();
     while let Some(page) = Trash::load(store)?.find(store, &mut query)? {
         all.extend(page);

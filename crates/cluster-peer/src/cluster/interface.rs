@@ -164,8 +164,13 @@ impl Pins for MainCluster {
         self.feed.find_unseen(query).await
     }
 
-    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
-        self.log_restored(removed, is_dry_run).await
+    async fn restore_among(
+        &self,
+        chosen: TrashQuery,
+        removed: Removed,
+        is_dry_run: bool,
+    ) -> Result<Restored, ClusterError> {
+        self.log_restored(chosen, removed, is_dry_run).await
     }
 
     fn upload(&self) -> Result<Option<Arc<dyn Upload>>, ClusterError> {

@@ -10,22 +10,27 @@ use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
 use cluster_types::account::Fact;
-use cluster_types::trash::{Remains, Removed, Restored};
+use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const OTHER_FORM: &str = "this content is already pinned in another form, as a whole or in shards, or was when it was last \
-                          removed: check the expiry and the copies of that pin, and change them with `pin set`";
+const OTHER_FORM: &str = "this content is pinned or restored in another form, as a whole or in shards: check the expiry and the \
+                          copies of that pin, and change them with `pin set`";
 
 impl MainCluster {
-    pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
-        let has_other_form = self.has_other_form(&removed).await?;
+    pub(super) async fn log_restored(
+        &self,
+        chosen: TrashQuery,
+        removed: Removed,
+        is_dry_run: bool,
+    ) -> Result<Restored, ClusterError> {
+        let checked = self.check_restorable(chosen, &removed).await;
         let (pin, shards, mut restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
-            _ if has_other_form => Err(ClusterError::Invalid(OTHER_FORM.into())),
-            PinType::Meta if is_dry_run => self.pin_log.check_writable(),
+            _ if checked.is_err() => checked,
+            PinType::Meta if is_dry_run => Ok(()),
             PinType::Meta => {
                 let order = ShardedOrder {
                     root: pin,
@@ -41,22 +46,31 @@ impl MainCluster {
         Ok(with_outcome(restored, logged))
     }
 
-    /// Content is pinned either as a whole or in shards. Its pin decides that, or else its last removal, so that the order of
-    /// the restores does not. A root wins against requests that were removed with it, unless its shards are gone.
-    async fn has_other_form(&self, removed: &Removed) -> Result<bool, ClusterError> {
-        let list = |pin: &Pin| Whole::of(pin).map(|whole| whole.list);
-        if let Some(existing) = self.stored_pin(removed.pin.cid).await? {
-            return Ok(list(&existing) != list(&removed.pin));
+    /// Fails if this peer takes no changes, or if the content gets another form.
+    pub(super) async fn check_restorable(&self, chosen: TrashQuery, removed: &Removed) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        let form = self.restored_form(chosen, &removed.pin).await?;
+        if form == Whole::of(&removed.pin) { Ok(()) } else { Err(ClusterError::Invalid(OTHER_FORM.into())) }
+    }
+
+    /// Content is pinned either in shards, or as a whole (`None`). Its pin decides that, or else the last `chosen` removal,
+    /// so that the order of the restores does not. At the same time a root wins, unless its shards are gone.
+    async fn restored_form(&self, mut chosen: TrashQuery, asked: &Pin) -> Result<Option<Whole>, ClusterError> {
+        if let Some(existing) = self.stored_pin(asked.cid).await? {
+            return Ok(Whole::of(&existing));
         }
-        let all = blocking(|| trash::of_content(&*self.parts.store, removed.pin.cid))?;
+        chosen.cid = Some(asked.cid);
+        let all = blocking(|| trash::all(&*self.parts.store, chosen))?;
         let last = all.into_iter().max_by_key(|other| (other.removed_at, other.pin.kind == PinType::Meta));
-        let Some(last) = last.filter(|last| list(&last.pin) != list(&removed.pin)) else { return Ok(false) };
-        Ok(last.pin.kind != PinType::Meta || self.plan_restore(last).await?.2.content != Remains::Gone)
+        let own = Whole::of(asked);
+        let Some(last) = last.filter(|last| Whole::of(&last.pin) != own) else { return Ok(own) };
+        let form = Whole::of(&last.pin);
+        let is_gone = form.is_some() && self.plan_restore(last).await?.2.content == Remains::Gone;
+        Ok(if is_gone { own } else { form })
     }
 
     /// Sets `owner` to the one that gets the request.
     async fn restore_request(&self, owner: &mut Owner, pin: Pin, is_dry_run: bool) -> Result<(), ClusterError> {
-        self.pin_log.check_writable()?;
         let request = Restoring { owner: owner.clone(), pin, purpose: Purpose::Missing };
         *owner = match is_dry_run {
             true => self.check_restoring(&request, Source::Trash).await?,

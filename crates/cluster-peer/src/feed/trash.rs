@@ -71,7 +71,9 @@ impl Feed {
     /// Gives a sharded root the life and the copies of the requests that were removed with it. Another crdt peer has taken those
     /// at the time of its upload, and they cannot be restored next to it.
     fn raise_root(&self, root: &mut Removed) -> Result<(), StoreError> {
-        let all = trash::of_content(&*self.store, root.pin.cid)?;
+        let mut query = TrashQuery::default();
+        query.cid = Some(root.pin.cid);
+        let all = trash::all(&*self.store, query)?;
         let together = all.iter().filter(|other| other.removed_at == root.removed_at);
         together.for_each(|other| requests::raise(&mut root.pin, &other.pin));
         Ok(())

@@ -203,12 +203,19 @@ impl Pins for TenantView {
         self.cluster.feed.find_unseen(query).await
     }
 
-    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
+    async fn restore_among(
+        &self,
+        mut chosen: TrashQuery,
+        removed: Removed,
+        is_dry_run: bool,
+    ) -> Result<Restored, ClusterError> {
         let own = Some(removed).filter(|removed| removed.owner == self.owner).ok_or(ClusterError::NotPinned)?;
+        chosen.owner = Some(self.owner.clone());
+        let checked = self.cluster.check_restorable(chosen, &own).await;
         let (pin, _, restored) = self.cluster.plan_restore(own).await?;
         let size = Size { is_complete: pin.options.shard_size > 0, bytes: pin.options.shard_size };
-        let logged = if is_dry_run {
-            self.cluster.pin_log.check_writable()
+        let logged = if is_dry_run || checked.is_err() {
+            checked
         } else {
             self.admit(pin, Purpose::Missing, size).await.map(drop)
         };

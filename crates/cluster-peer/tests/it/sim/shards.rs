@@ -602,3 +602,23 @@ fn content_is_restored_in_the_form_that_it_had_last() {
         assert_eq!(world.pins()[&root(1)].kind, last);
     }
 }
+
+#[test]
+fn a_root_is_restored_although_a_later_request_is_in_the_trash_that_is_not_chosen() {
+    let world = Sharded::with(&[1]);
+    assert!(world.unpin(root(1)));
+    world.edit(vec![Edit::Request(Owner::user("ann"), Pin::new(root(1), super::cluster::copies(1)))]);
+    assert!(world.unpin(root(1)));
+    let trash: Vec<_> = world.cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list");
+    let [whole, sharded] = trash.try_into().expect("both forms");
+    let mut chosen = cluster_types::trash::TrashQuery::default();
+    chosen.until = Some(sharded.removed_at);
+
+    let restored = world.cluster.ask(0, |c| async move { c.restore_among(chosen, sharded, false).await });
+
+    assert_eq!(restored.expect("tried").error, "");
+    let tenant =
+        world.cluster.ask(0, |c| async { cluster_component::component::Accounts::tenant(c, Owner::user("ann")) });
+    let dry_run = world.cluster.ask(0, |_| async move { tenant.restore(whole, true).await });
+    assert!(dry_run.expect("tried").error.contains("in another form"));
+}
