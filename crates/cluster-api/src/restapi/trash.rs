@@ -5,8 +5,8 @@ use super::parameters::trash::{ALL, BEFORE, CID, LIMIT, SINCE, UNTIL, USER};
 use super::query::bad_request;
 use super::service::{ApiRequest, RestApi};
 use crate::common::parameter::{InvalidQuery, Parameter, Text};
-use cluster_component::rpc::{Accounts, Cluster, RpcError, Target};
-use cluster_types::trash::{Removed, TrashQuery};
+use cluster_component::rpc::{Accounts, Cluster, Rpc, RpcError, Target};
+use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::{GoDuration, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt, TryReadyChunksError, TryStreamExt};
 use http::StatusCode;
@@ -38,7 +38,7 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
     let cid = choice.query.cid;
     // A peer that can have missed removals restores those that it knows, and then fails.
     let behind = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await.err().filter(|_| cid.is_none());
-    let unseen = rpc.call::<Accounts::CheckTrash>(Target::Local, choice.query.clone()).await.transpose();
+    let unseen = unseen(rpc.clone(), choice.query.clone());
     let limit = choice.limit.unwrap_or(usize::MAX);
     let is_dry_run = request.is_dry_run();
     let chosen = choice.query.clone();
@@ -47,7 +47,7 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
         let chosen = chosen.clone();
         async move { rpc.call::<Accounts::RestoreAmong>(Target::Local, (chosen, removed, is_dry_run)).await }
     });
-    let restored = restored.try_buffered(RESTORED_AT_ONCE).chain(stream::iter(unseen)).take(limit);
+    let restored = restored.try_buffered(RESTORED_AT_ONCE).chain(unseen).take(limit);
     let restored = restored.chain(stream::iter(behind.map(Err)));
     match (lines(restored.boxed(), request).await, cid) {
         (answer, Some(cid)) if answer.status() == StatusCode::NO_CONTENT => answer::error(
@@ -56,6 +56,12 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
         ),
         (answer, _) => answer,
     }
+}
+
+/// The members are asked only when this is read, so that a silent one does not delay the restore.
+fn unseen(rpc: Rpc, query: TrashQuery) -> BoxStream<'static, Result<Restored, RpcError>> {
+    let checked = async move { rpc.call::<Accounts::CheckTrash>(Target::Local, query).await.transpose() };
+    stream::once(checked).flat_map(stream::iter).boxed()
 }
 
 async fn lines<T: serde::Serialize + Send + 'static>(

@@ -4,6 +4,7 @@ use super::Feed;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
+use cluster_component::rpc::RpcErrorKind::{NoSuchMethod, Unauthorized};
 use cluster_component::rpc::{Accounts, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash::{self, Trash};
@@ -20,6 +21,9 @@ use std::time::Duration;
 
 /// How long a page waits for the other members. It is longer than their wait for a raft leader.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+
+const UNANSWERED: &str = "this peer has no further entries, but a member that does not answer can have more in its trash: repeat \
+                          the restore when `ipfs-cluster-ctl health` misses no peer";
 
 impl Feed {
     /// The requests that are not in the pinset again. Sharded content is listed by its root.
@@ -106,13 +110,26 @@ impl Feed {
     }
 
     /// A merge or a snapshot brings no trace of a request that was made and removed, or removed and made again, since this peer
-    /// last heard of it, and other removals come without their time and user. This returns one that only another member finds.
-    pub(crate) async fn find_unseen(&self, mut query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
+    /// last heard of it, and other removals come without their time and user. This returns one that only another of these
+    /// `members` finds. Unless the query names a CID, it fails if one of them does not answer.
+    pub(crate) async fn find_unseen(
+        &self,
+        mut query: TrashQuery,
+        mut members: BTreeSet<PeerId>,
+    ) -> Result<Option<Restored>, ClusterError> {
         query.before = None;
         let check = async |peer| {
             let mut pages = self.rpc.stream::<Accounts::RemovedRequests>(Target::Peer(peer), query.clone());
-            // That member asks the others for each page.
-            while let Some(Some(Ok(page))) = in_time(&*self.clock, 2 * ANSWERED_WITHIN, pages.next()).await {
+            loop {
+                // That member asks the others for each page.
+                let page = match in_time(&*self.clock, 2 * ANSWERED_WITHIN, pages.next()).await {
+                    Some(Some(Ok(page))) => page,
+                    Some(None) => return Ok(None),
+                    // The reference and earlier builds.
+                    Some(Some(Err(error))) if matches!(error.kind, NoSuchMethod | Unauthorized) => return Ok(None),
+                    _ if query.cid.is_some() => return Ok(None),
+                    _ => return Err(ClusterError::NotReady(UNANSWERED)),
+                };
                 self.catch_up().await?;
                 // The removal of a request that is still here is on its way, unless a lookup can have made it again.
                 let is_unseen = |(cid, owner): &&(Cid, Owner)| {
@@ -124,9 +141,9 @@ impl Feed {
                     return Ok::<_, ClusterError>(Some(unseen(cid, owner, peer)));
                 }
             }
-            Ok(None)
         };
-        Ok(try_join_all(self.other_members().await?.into_iter().map(check)).await?.into_iter().flatten().next())
+        members.remove(&self.rpc.me());
+        Ok(try_join_all(members.into_iter().map(check)).await?.into_iter().flatten().next())
     }
 
     async fn other_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {

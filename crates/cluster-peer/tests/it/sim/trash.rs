@@ -117,3 +117,21 @@ fn a_peer_that_has_never_had_a_removed_pin_names_a_member_that_can_restore_it() 
         assert!(check(2).expect("asked").expect("it lacks some").error.contains("repeat the restore at the peer"));
     }
 }
+
+#[test]
+fn a_restore_of_many_pins_is_not_called_complete_while_a_member_is_down() {
+    for mut cluster in clusters() {
+        pin(&cluster, copies(1));
+        unpin(&cluster, 1);
+        cluster.crash(2);
+        cluster.run(300);
+
+        let checked = [None, Some(cid(1))].map(|cid| {
+            let mut query = TrashQuery::default();
+            query.cid = cid;
+            cluster.ask(0, |c| async move { c.check_trash(query).await }).ok()
+        });
+
+        assert_eq!(checked, [None, Some(None)]);
+    }
+}
