@@ -64,7 +64,8 @@ impl MainCluster {
             return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
         }
         if is_left_to_other {
-            return Ok(());
+            // A peer that writes no records does not give the terms of a start to the earlier versions either.
+            return if name.following.is_own(Version::of(pin, latest)) { Ok(()) } else { self.raise_late(path).await };
         }
         let resolved = self.parts.connector.resolve(path).await;
         self.raise_late(path).await?;

@@ -200,3 +200,25 @@ fn large(keep: u32, mut options: PinOptions) -> PinOptions {
     Followed { keep, ..Followed::default() }.set(&mut options, PATH);
     options
 }
+
+#[test]
+fn a_start_at_an_earlier_build_that_does_the_lookups_renews_the_earlier_versions() {
+    let mut cluster = Cluster::of(2, &setup(-1, -1));
+    cluster.change(1, super::super::peer::Peer::stop);
+    cluster.peers[1].setup.follow_interval = cluster_types::GoDuration::from_secs(90_000);
+    cluster.change(1, super::super::peer::Peer::start);
+    let trial = PinOptions { expire_at: cluster.expiring_in(9_000).expire_at, ..options() };
+    point(&cluster, &[0, 1], 1);
+    let mut renewed = cluster.ask(0, |c| async move { c.pin_path(PATH, trial).await }).expect("pinned");
+    cluster.run(120);
+    renewed.cid = cid(2);
+    renewed.options.expire_at = Timestamp::ZERO;
+    Followed { keep: 3, version: 2, by: Some(cluster.id(1)) }.set(&mut renewed.options, PATH);
+    let consensus = cluster.peers[1].consensus();
+    let edits = vec![Edit::Request(Owner::followed(PATH), renewed)];
+    cluster.ask(1, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+
+    cluster.run(180);
+
+    assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
+}
