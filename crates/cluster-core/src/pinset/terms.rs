@@ -48,10 +48,14 @@ impl Terms {
         let entries = Vec::from_iter(Followed::all(&request.options).map(|(path, entry)| (path.to_owned(), entry)));
         for (path, followed) in entries {
             let terms = Self::given_to(request, &path, &followed);
-            followed.set(&mut request.options, &path);
-            let entry = request.options.metadata.get_or_insert_default().entry(format!("{KEY_PREFIX}{path}"));
-            entry.or_default().push_str(&terms.words());
+            set_entry(request, &path, followed, Some(terms));
         }
+    }
+
+    /// Changes how many versions the entry of this one keeps.
+    pub fn set_keep(request: &mut Pin, path: &str, keep: u32) {
+        let entry = Followed::of(&request.options, path).unwrap_or_default();
+        set_entry(request, path, Followed { keep, ..entry }, Self::remembered(request, path));
     }
 
     /// The terms that satisfy both.
@@ -74,15 +78,17 @@ impl Terms {
         Pin { max_depth: self.max_depth, ..Pin::new(cid, options) }
     }
 
-    /// Gives a version of the name at least these terms. It keeps what it has beyond them.
+    /// Gives a version of the name at least these terms. It keeps what it has beyond them, and the sign that a client has
+    /// changed it.
     pub fn raise(&self, request: &mut Pin, path: &str) {
         let entry = Followed::of(&request.options, path).unwrap_or_default();
+        let remembered = Self::remembered(request, path).map(|_| *self);
         let mut asked = self.request(request.cid);
         entry.set(&mut asked.options, path);
         let mut both = Requests::shared(request.clone());
         both.by_owner.insert(Owner::followed(path), asked);
         *request = both.pin().expect("there are requests");
-        Followed { keep: entry.keep.max(self.keep), ..entry }.set(&mut request.options, path);
+        set_entry(request, path, Followed { keep: entry.keep.max(self.keep), ..entry }, remembered);
     }
 
     /// The stored form, such as `keep=3 min=2 max=3 depth=-1 expires=1800000000`.
@@ -111,6 +117,12 @@ impl Terms {
         };
         super::check_factors(terms.copies_min, terms.copies_max).is_ok().then_some(terms)
     }
+}
+
+fn set_entry(request: &mut Pin, path: &str, followed: Followed, remembered: Option<Terms>) {
+    followed.set(&mut request.options, path);
+    let entry = request.options.metadata.get_or_insert_default().entry(format!("{KEY_PREFIX}{path}"));
+    entry.or_default().extend(remembered.map(|terms| terms.words()));
 }
 
 #[cfg(test)]
@@ -152,6 +164,18 @@ mod tests {
             super::super::follow::next_version(&latest, pin(2, "").cid, PATH, Followed::default(), Timestamp::ZERO);
 
         assert_eq!(next.options.expire_at, Timestamp::ZERO);
+    }
+
+    #[test]
+    fn a_version_that_a_client_has_changed_remembers_the_new_terms_of_its_name() {
+        let mut version = terms("keep=1 min=1 max=1 depth=-1").request(pin(1, "").cid);
+        Followed::default().set(&mut version.options, PATH);
+        Terms::remember(&mut version);
+
+        terms("keep=3 min=2 max=2 depth=-1").raise(&mut version, PATH);
+        Terms::set_keep(&mut version, PATH, 2);
+
+        assert_eq!(Terms::remembered(&version, PATH), Some(terms("keep=2 min=2 max=2 depth=-1")));
     }
 
     proptest! {

@@ -111,9 +111,10 @@ impl MainCluster {
             let Some(request) = after.by_owner.get_mut(&owner) else { continue };
             let unchanged = request.clone();
             terms.raise(request, &name.path);
-            let is_raised = *request != unchanged;
-            if let Some((entry, keep)) = Followed::of(&request.options, &name.path).zip(keep) {
-                Followed { keep, ..entry }.set(&mut request.options, &name.path);
+            let terms_of = |pin: &Pin| Followed::of(&pin.options, &name.path).map(|entry| Terms::of(pin, &entry));
+            let is_raised = terms_of(request) != terms_of(&unchanged);
+            if let Some(keep) = keep {
+                Terms::set_keep(request, &name.path, keep);
             }
             let bytes = if is_raised { &mut raised_bytes } else { &mut lowered_bytes };
             let is_full = *bytes > REWRITTEN_BYTES_MAX;
