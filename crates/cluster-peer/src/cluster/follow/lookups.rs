@@ -82,16 +82,17 @@ impl MainCluster {
     pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let decide = async |mut name: Name, []: [Requests; 0]| {
             let terms = name.adopt_terms().filter(|_| !name.following.is_stopped());
-            let Some((terms, (_, latest))) = terms.zip(name.versions.first()) else { return Ok(Change::none(true)) };
+            let Some((terms, (_, latest))) = terms.zip(name.versions.first()) else {
+                return Ok(Change::none(Some(())));
+            };
             let mut late = name.identities();
             // An import can have replaced the entry from which a new cluster would take the terms.
             let replaced = Some(late[0]).filter(|version| latest.keep < terms.keep && !name.following.is_own(*version));
             late.retain(|version| name.following.has_other_terms(*version, terms) || replaced == Some(*version));
             let is_done = self.raise_versions(&mut name, &late, terms, None).await?;
-            Ok(name.decided(is_done))
+            Ok(name.decided(is_done.then_some(())))
         };
-        while !self.change_name(path, [], decide).await? {}
-        Ok(())
+        self.change_name_in_steps(path, [], decide).await
     }
 
     /// The same for its labels. That can wait until no member can have removed the version, which it would bring back.

@@ -39,12 +39,9 @@ impl MainCluster {
         };
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
-        loop {
-            let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
-            if let Some(logged) = self.change_name(&path, [pin.cid], decide).await? {
-                return self.as_logged(&Owner::followed(&path), self.noted(logged)).await;
-            }
-        }
+        let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
+        let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;
+        self.as_logged(&Owner::followed(&path), self.noted(logged)).await
     }
 
     /// Makes a pin the latest version, and gives its terms and its labels to the name. The earlier versions get the terms, and

@@ -13,10 +13,14 @@ use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Edit, Owner, Pin, Requests, Timestamp};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// About how many bytes of earlier versions one change rewrites: all 1,000, unless their metadata is large. Raft sends a
 /// change as a whole.
 const REWRITTEN_BYTES_MAX: usize = 1 << 20;
+
+/// How long all changes for one set of terms can take. A retry continues with the remaining versions.
+const REWRITTEN_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 pub(super) struct Name {
     pub(super) path: String,
@@ -83,6 +87,25 @@ impl MainCluster {
         let decide = |requests| async move { decide(self.read_name(path)?, requests).await };
         // In a box, because it is rare and large.
         Box::pin(self.pin_log.change_all(cids, &[path], decide)).await
+    }
+
+    /// Repeats [`change_name`](Self::change_name) until `decide` has a result. That is for work which can fill several changes.
+    pub(super) async fn change_name_in_steps<T, F, const N: usize>(
+        &self,
+        path: &str,
+        cids: [Cid; N],
+        decide: impl Fn(Name, [Requests; N]) -> F,
+    ) -> Result<T, ClusterError>
+    where
+        F: Future<Output = Result<Change<Option<T>>, ClusterError>>,
+    {
+        let until = self.parts.clock.now().mono + REWRITTEN_WITHIN;
+        while self.parts.clock.now().mono < until {
+            if let Some(result) = self.change_name(path, cids, &decide).await? {
+                return Ok(result);
+            }
+        }
+        Err(ClusterError::NotReady("not all versions of the name have got its options yet: retry"))
     }
 
     /// The entry and the time of the next version. They are chosen together, so both give the same order.
