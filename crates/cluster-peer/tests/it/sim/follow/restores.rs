@@ -409,16 +409,22 @@ fn a_version_is_in_the_trash_although_an_earlier_restore_of_it_is_pinned_for_a_s
 #[test]
 fn a_version_and_its_earlier_restore_come_back_with_the_longer_life_in_either_order() {
     for purpose in [Purpose::Missing, Purpose::Verbatim, Purpose::Extend] {
-        for is_version_lasting in [false, true] {
+        for (is_version_lasting, is_reversed) in [(false, false), (true, false), (false, true), (true, true)] {
             let cluster = following();
             let pin = |lasts| Pin::new(cid(2), if lasts { PinOptions::default() } else { cluster.expiring_in(9_000) });
             let mut version = pin(is_version_lasting);
             version.options.name = "scratch".into();
             Followed::default().set(&mut version.options, PATH);
-            let by_owner = [(Owner::followed(PATH), version), (Owner::restored(PATH), pin(!is_version_lasting))].into();
-            let line = cluster_types::Requests { by_owner, allocations: Vec::new() };
+            let by_owner = [(Owner::followed(PATH), version), (Owner::restored(PATH), pin(!is_version_lasting))];
+            let lines = match is_reversed {
+                true => Vec::from_iter(by_owner.into_iter().rev().map(|request| [request].into())),
+                false => vec![by_owner.into()],
+            };
 
-            cluster.ask(0, move |c| async move { c.import(line, purpose).await }).expect("imported");
+            for by_owner in lines {
+                let line = cluster_types::Requests { by_owner, allocations: Vec::new() };
+                cluster.ask(0, move |c| async move { c.import(line, purpose).await }).expect("imported");
+            }
 
             let options = cluster.stored(0, 2).expect("pinned").options;
             assert_eq!((options.expire_at, &*options.name), (Timestamp::ZERO, ""), "{purpose:?}");
