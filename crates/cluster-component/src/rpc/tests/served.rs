@@ -251,7 +251,7 @@ component! {
     later usage() -> Answer<Vec<Usage>>;
     later check_unpin(Cid) -> Answer<()>;
     later check_pin_set(Cid, PinChange) -> Answer<()>;
-    later restore(Removed, bool) -> Answer<Restored>;
+    later restore_among(TrashQuery, Removed, bool) -> Answer<Restored>;
     now changes(FeedRequest) -> PageStream<UserEvent, ClusterError>;
     now status_all_local(TrackerStatus) -> PageStream<PinInfo, ClusterError>;
     now trash(TrashQuery) -> PageStream<Removed, ClusterError>;
