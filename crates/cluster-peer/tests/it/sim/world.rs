@@ -108,7 +108,7 @@ impl World {
             setups.into_iter().enumerate().map(|(number, setup)| Peer::new(number, setup, &ground)).collect();
         let uploads = Uploads::with(peers.iter().map(|peer| Arc::clone(&peer.daemon)).collect());
         let clients = Clients::new(&scheduler, uploads, chance.one_in(3));
-        let mut name = Name::default();
+        let mut name = Name::new(clients.uploads.clone());
         name.point(&peers, &chance);
         let mut world = Self {
             seed,
@@ -328,7 +328,8 @@ impl World {
         if self.name.was_called() {
             // Until the log was in sync, a lookup can have waited there with an outdated answer.
             self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
-            self.name.point_to_last(self.rules(), &self.peers);
+            let pins = self.view().peers.into_values().next().expect("at most one is lost").pins;
+            self.name.point_to_last(self.rules(), &self.peers, &pins);
             self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
         }
         if self.embeds && self.lost.is_none() {
