@@ -226,7 +226,7 @@ fn proc_helia_fetches_and_verifies_content_with_only_the_gateway_as_its_router()
     let peer = place.start();
     let (site, _) = add_site(&peer, &place);
 
-    let mut node = Command::new(node);
+    let mut node = crate::clients::node(node);
     node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/helia.mjs")).arg(helia);
     node.args(["http://127.0.0.1:8080", &format!("ipfs://{site}/page/index.html")]);
     let read = machines.on("alone", &node).output_in_time().expect("node runs");
