@@ -52,9 +52,17 @@ pub fn page(store: &dyn DatastoreRead, after: Option<&Cid>, most: usize) -> Resu
     let marks = rows.iter().filter_map(|(key, value)| {
         let cid = Cid::from_sort_key(key.strip_prefix(PREFIX)?).ok()?;
         let since = Timestamp::from_unix(value.first_chunk().map_or(0, |secs| i64::from_be_bytes(*secs)), 0);
-        Some(Mark { cid, since, had_links: value.get(8) == Some(&1) })
+        Some(Mark { cid, since, had_links: has_flag(value) })
     });
     Ok(marks.collect())
+}
+
+/// Whether a copy has a mark which says that it had more than its root.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn had_links(store: &dyn DatastoreRead, cid: &Cid) -> Result<bool, StoreError> {
+    Ok(store.get(Table::Peer, &key(cid))?.is_some_and(|value| has_flag(&value)))
 }
 
 /// Removes a mark.
@@ -67,6 +75,10 @@ pub fn mark(batch: &mut Batch, cid: &Cid, last: &Row, at: Timestamp) {
     if last.status == TrackerStatus::PINNED {
         Mark { cid: *cid, since: at, had_links: last.size.is_some_and(|size| size.blocks > 1) }.put(batch);
     }
+}
+
+fn has_flag(value: &[u8]) -> bool {
+    value.get(8) == Some(&1)
 }
 
 fn key(cid: &Cid) -> Vec<u8> {

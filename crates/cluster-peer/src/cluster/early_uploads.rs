@@ -19,7 +19,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_core::tracker::ended::Mark;
+use cluster_core::tracker::ended::{self, Mark};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinOptions, PinType, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -186,7 +186,8 @@ impl MainCluster {
     fn mark_without_pin(&self, rows: &[(Cid, Upload)]) -> Result<(), StoreError> {
         let mut batch = Batch::new();
         for (cid, _) in rows.iter().filter(|(cid, _)| self.state.contains(cid) == Ok(false)) {
-            Mark { cid: *cid, since: self.parts.clock.now().wall, had_links: false }.put(&mut batch);
+            let had_links = ended::had_links(&*self.parts.store, cid)?;
+            Mark { cid: *cid, since: self.parts.clock.now().wall, had_links }.put(&mut batch);
         }
         self.parts.store.write(batch)
     }
