@@ -143,10 +143,12 @@ impl MainCluster {
             if self.lacks_pin_and_block(&content).await {
                 return Ok(Some(Orphans { cid: content.cid, needed_by }));
             }
-            // Later checks go by the marks.
-            let mut whole = Batch::new();
-            Mark { cid: content.cid, since: self.parts.clock.now().wall, had_links: true }.put(&mut whole);
-            blocking(|| self.parts.store.write(whole))?;
+            // Later checks go by the marks. Without them nothing is written, so a collection works on a full disk.
+            if self.parts.tracker.marks_ended_copies() {
+                let mut whole = Batch::new();
+                Mark { cid: content.cid, since: self.parts.clock.now().wall, had_links: true }.put(&mut whole);
+                blocking(|| self.parts.store.write(whole))?;
+            }
         }
         Ok(None)
     }
