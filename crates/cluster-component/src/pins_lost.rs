@@ -34,7 +34,7 @@ pub fn note(folder: &Path) -> io::Result<()> {
 /// Until then.
 pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), ConnectorError> {
     let path = folder.join(PINS_LOST);
-    let Some(lost_at) = on_file(&path, read).await? else { return Ok(()) };
+    let Some(lost_at) = time(folder).await? else { return Ok(()) };
     let is_back = match gc_roots {
         Some(gc_roots) => gc_roots.has_pinset_from(lost_at).await?,
         None => false,
@@ -49,6 +49,14 @@ pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), 
     }
     tracing::info!("the pinset is back: garbage can be collected again");
     on_file(&path, remove).await.map(drop)
+}
+
+/// The time of the loss, if it is noted. Call this regularly: it notices a clock that was set back to before that time.
+///
+/// # Errors
+/// When the file cannot be used.
+pub async fn time(folder: &Path) -> Result<Option<Timestamp>, ConnectorError> {
+    on_file(&folder.join(PINS_LOST), read).await
 }
 
 async fn on_file(
@@ -85,6 +93,7 @@ fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
     }
 }
 
+/// The note is written before any component exists, also by offline commands. So it is compared with the same clock.
 fn now_secs() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

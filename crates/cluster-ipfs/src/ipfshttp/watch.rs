@@ -4,6 +4,7 @@
 use super::IpfsHttp;
 use super::verify::Stored;
 use cluster_component::component::{Damage, IpfsConnector};
+use cluster_component::pins_lost;
 use cluster_component::ports::{in_time, sleep};
 use cluster_types::IpfsPinStatus;
 use futures::StreamExt;
@@ -45,6 +46,9 @@ struct Sightings {
 /// How many pinned roots are read after a start. That is enough to notice an empty disk.
 const SAMPLED_ROOTS: usize = 8;
 
+/// The pause after the daemon has failed to list them.
+const LISTED_AGAIN: Duration = Duration::from_secs(60);
+
 impl Sightings {
     /// Notes an answer, or the lack of one. Returns whether the daemon may be another process than before.
     fn is_new(&mut self, now: Option<Sighting>) -> bool {
@@ -67,6 +71,9 @@ impl IpfsHttp {
         let daemon = self.daemon.separate();
         let mut sightings = Sightings { last: Some(Sighting { id, connection: 0 }), ..Sightings::default() };
         loop {
+            if let Some(folder) = &self.folder {
+                let _reported_by_health = pins_lost::time(folder).await;
+            }
             sleep(&*self.clock, ASK_INTERVAL).await;
             let answer =
                 daemon.call("id", ASK_TIMEOUT).await.and_then(|answer| Self::read::<super::IdAnswer>("id", &answer));
@@ -116,10 +123,12 @@ impl IpfsHttp {
         let mut restarts = self.restarts.subscribe();
         sleep(&*self.clock, ASK_INTERVAL).await;
         loop {
-            // Reading the note of a loss also corrects its time.
-            let _reported_by_health = self.check_has_pins().await;
             let pins = Arc::clone(self).pin_ls(&[IpfsPinStatus::Recursive]).next().await;
-            for pin in pins.into_iter().flatten().flatten().take(SAMPLED_ROOTS) {
+            let Ok(pins) = pins.transpose() else {
+                let _either = in_time(&*self.clock, LISTED_AGAIN, restarts.changed()).await;
+                continue;
+            };
+            for pin in pins.into_iter().flatten().take(SAMPLED_ROOTS) {
                 if matches!(self.stored(pin.cid).await, Ok(Stored::Missing)) {
                     self.report_damaged_blocks();
                     break;
