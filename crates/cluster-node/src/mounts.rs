@@ -23,7 +23,7 @@ pub(crate) fn check_datastore(folder: &Folder, store: &str) -> Result<(), StoreE
     let (path, note) = (folder.path().join(store), folder.path().join(NOTE));
     if path.is_symlink() && !path.exists() {
         return Err(StoreError::Closed(format!(
-            "{} is a link to a folder that does not exist. Nothing was changed. Mount its disk, or remove the link to start with \
+            "{} is a link to a folder that does not exist. No datastore was created. Mount its disk, or remove the link to start with \
              an empty datastore",
             path.display()
         )));
@@ -33,7 +33,7 @@ pub(crate) fn check_datastore(folder: &Folder, store: &str) -> Result<(), StoreE
     let is_empty = |folder: &&Path| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
     let Some(empty) = deepest.filter(is_empty).filter(|_| is_noted(folder, store)) else { return Ok(()) };
     Err(StoreError::Closed(format!(
-        "{} is empty, but this peer has had its datastore there. Nothing was changed. Mount its disk, or remove {} to start \
+        "{} is empty, but this peer has had its datastore there. No new one was created. Mount its disk, or remove {} to start \
          with an empty datastore",
         empty.display(),
         note.display()

@@ -160,7 +160,9 @@ async fn may_hold(connector: Option<&dyn IpfsConnector>, cid: &Cid, own: &PeerCo
         // A client may have stored the blocks only here.
         CopyState::Whole | CopyState::Fetching | CopyState::Retrying(_) | CopyState::Damaged(_) => Ok(true),
         CopyState::Outdated | CopyState::Silent | CopyState::Refuses => Ok(true),
-        CopyState::Unknown(_) => Err(own.said.error.clone()),
+        CopyState::Unknown(_) => {
+            Err(format!("{} (start the daemon; if it is lost, stop its peer, and remove that)", own.said.error))
+        }
         // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
         CopyState::Failed(_) | CopyState::Dropped => {
             // The daemon of another peer cannot be asked.
