@@ -291,7 +291,7 @@ impl MainCluster {
         let pin = self.stored_pin(*cid).await?;
         for (path, _) in pin.iter().flat_map(|pin| Followed::all(&pin.options)) {
             // The name can have a longer life than the peer knew that has made this version.
-            Box::pin(self.raise_late(path)).await?;
+            Box::pin(self.renew_if_late(path, *cid, now)).await?;
         }
         let Some(late) = self.overdue(cid, now) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");

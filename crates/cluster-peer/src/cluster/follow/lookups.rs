@@ -11,7 +11,6 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
 use cluster_core::pinset::following::Version;
-use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
@@ -78,42 +77,6 @@ impl MainCluster {
         self.remove_superseded(path, resolved?).await
     }
 
-    /// Gives the terms of a name to the versions that peers have made before they knew them.
-    pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
-        let decide = async |mut name: Name, []: [Requests; 0]| {
-            let terms = name.adopt_terms().filter(|_| !name.following.is_stopped());
-            let Some((terms, (_, latest))) = terms.zip(name.versions.first()) else {
-                return Ok(Change::none(Some(())));
-            };
-            let mut late = name.identities();
-            // An import can have replaced the entry from which a new cluster would take the terms.
-            let replaced = Some(late[0]).filter(|version| latest.keep < terms.keep && !name.following.is_own(*version));
-            late.retain(|version| name.following.has_other_terms(*version, terms) || replaced == Some(*version));
-            let is_done = self.raise_versions(&mut name, &late, terms, None).await?;
-            Ok(name.decided(is_done.then_some(())))
-        };
-        self.change_name_in_steps(path, [], decide).await
-    }
-
-    /// The same for its labels. That can wait until no member can have removed the version, which it would bring back.
-    async fn relabel_late(&self, path: &str) -> Result<(), ClusterError> {
-        let late = Vec::from_iter(relabelled(&self.read_name(path)?).into_iter().map(|pin| pin.cid));
-        if late.is_empty() {
-            return Ok(());
-        }
-        for cid in self.planner.unanimous(&late).await? {
-            let decide = async |mut name: Name, [before]: [Requests; 1]| {
-                if let Some(pin) = relabelled(&name).into_iter().find(|pin| pin.cid == cid) {
-                    name.change
-                        .add(self.decide_request(&Owner::followed(path), pin, Purpose::Verbatim, false, before).await?);
-                }
-                Ok(name.change)
-            };
-            self.change_name(path, [cid], decide).await?;
-        }
-        Ok(())
-    }
-
     /// Pins the answer of a lookup that began when `latest` was the latest version.
     async fn pin_version(&self, path: &str, cid: Cid, latest: Version) -> Result<(), ClusterError> {
         let decide = async |mut name: Name, [before]: [Requests; 1]| {
@@ -138,17 +101,6 @@ impl MainCluster {
         }
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
-
-    /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
-    async fn remove_late(&self, seen: &Name) -> Result<bool, ClusterError> {
-        // The change of a client wins against a removal that has not seen it.
-        let is_unchanged = |cid| seen.version(cid).is_some_and(|(pin, _)| Terms::remembered(pin, &seen.path).is_none());
-        let is_late = |version: &Version| seen.following.was_made(*version) && is_unchanged(version.cid);
-        let (mut late, others): (Vec<Version>, _) = seen.identities().into_iter().partition(is_late);
-        let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
-        late.retain(|version| confirmed.contains(&version.cid));
-        self.remove_unless_changed(seen, &late).await.map(|()| !others.is_empty())
-    }
 }
 
 /// The request for the next version of a name that has versions.
@@ -166,20 +118,6 @@ fn next_version(name: &mut Name, cid: Cid, entry: Followed, made: Timestamp) -> 
         Some((earlier, _)) if follow::is_exclusive(earlier) => follow::rolled_back(earlier, &pin),
         _ => pin,
     }
-}
-
-/// The versions that have missed the labels of the last start, with those labels.
-fn relabelled(name: &Name) -> Vec<Pin> {
-    let latest = name.versions.first().filter(|_| !name.following.is_stopped());
-    let Some(start) = latest.and_then(|latest| name.following.labels(&name.path, latest)) else { return Vec::new() };
-    let is_late = |(pin, entry): &&(Pin, Followed)| {
-        follow::is_exclusive(pin)
-            && labels::has_missed(pin, &start, &name.path)
-            && name.following.is_own(Version::of(pin, entry))
-    };
-    let mut late = Vec::from_iter(name.versions.iter().filter(is_late).map(|(pin, _)| pin.clone()));
-    late.iter_mut().for_each(|pin| labels::copy(pin, &start));
-    late
 }
 
 struct Lookups(Arc<MainCluster>);

@@ -1,6 +1,7 @@
 //! What clients do with followed names: follow them, stop them, and restore their versions. The rules are in
 //! `cluster_core::pinset::follow`, and the records in `following` next to it.
 
+mod late;
 mod lookups;
 mod name;
 mod restoring;
