@@ -216,7 +216,8 @@ impl Name {
         let number = |item: &u8| version(*item).and_then(|pin| Followed::of(&pin.options, PATH)).map(|it| it.version);
         let is_latest = versions.iter().all(|other| number(other) <= number(&self.target));
         // For a day, only the versions of its own peer replace a version.
-        let makers = Vec::from_iter(versions.iter().filter_map(|item| Followed::of(&version(*item)?.options, PATH)));
+        let whole = versions.iter().filter(|item| !is_sharded(pins, **item));
+        let makers = Vec::from_iter(whole.filter_map(|item| Followed::of(&version(*item)?.options, PATH)));
         let most = makers.iter().map(|it| makers.iter().filter(|other| other.by == it.by).count()).max().unwrap_or(0);
         let fault = match version(self.target) {
             _ if has_lost => "has taken a restored version or an upload with it",
@@ -242,16 +243,13 @@ impl Name {
         self.is_decided(rules, follows, |call| matches!(call.action, Action::Stop | Action::Remove(_)))
     }
 
-    /// Whether content must be pinned, whatever happens to the name. Until that is followed, its path stands for the content.
+    /// Whether content must be pinned, whatever happens to the name. Until a peer knows that it is followed, its path stands for the content.
     fn is_kept(&self, rules: Rules, item: u8) -> bool {
         let actions = [Action::Restore, Action::Shard].map(|action| action(item));
         let calls = self.calls.lock().clone();
-        let first_start = calls
-            .iter()
-            .filter(|call| call.action.keep().is_some() && call.is_durable(rules))
-            .filter_map(|call| call.done_before)
-            .min();
-        let is_plain = calls[..first_start.unwrap_or(calls.len())].iter().any(|call| call.action == Action::Stop);
+        let starts = || calls.iter().filter(|call| call.action.keep().is_some());
+        let mut stops = calls.iter().enumerate().filter(|(_, call)| call.action == Action::Stop);
+        let is_plain = stops.any(|(position, stop)| !starts().any(|start| stop.overrides(position, start, rules)));
         let removes = |call: &Call| call.action == Action::Remove(item) || call.action == Action::Stop && is_plain;
         self.is_decided(rules, |call| call.is_lasting && actions.contains(&call.action), removes)
     }

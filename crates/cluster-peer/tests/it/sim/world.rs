@@ -473,7 +473,8 @@ impl World {
         if let Some((kept, view)) =
             self.held_at_import.as_ref().filter(|_| self.lost.is_some()).zip(peers.get_mut(&first))
         {
-            let is_allocated = |cid: &Cid| view.pins.get(cid).is_some_and(|pin| !pin.is_remote_to(&first));
+            let is_own = |pin: &Pin| pin.kind != PinType::Meta && !pin.is_remote_to(&first);
+            let is_allocated = |cid: &Cid| view.pins.get(cid).is_some_and(is_own);
             view.held.retain(|cid, _| is_allocated(cid) || !kept.contains(cid));
         }
         // So an upload stays too, if its pin has not arrived.
