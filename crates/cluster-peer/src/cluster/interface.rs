@@ -161,7 +161,7 @@ impl Pins for MainCluster {
     }
 
     async fn check_trash(&self, query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
-        self.feed.find_unseen(query, self.roster.voters().await?).await
+        self.find_unseen(query).await
     }
 
     async fn restore_among(

@@ -46,6 +46,12 @@ impl MainCluster {
         Ok(with_outcome(restored, logged))
     }
 
+    /// The failure for a chosen entry that only another member has in its trash.
+    pub(super) async fn find_unseen(&self, chosen: TrashQuery) -> Result<Option<Restored>, ClusterError> {
+        let has_trash = |peer| async move { self.health.is_reference(peer).await != Ok(true) };
+        self.feed.find_unseen(chosen, self.roster.voters().await?, has_trash).await
+    }
+
     /// Fails if this peer takes no changes, or if the content gets another form.
     pub(super) async fn check_restorable(&self, chosen: TrashQuery, removed: &Removed) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;

@@ -4,7 +4,6 @@ use super::Feed;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::RpcErrorKind::{NoSuchMethod, Unauthorized};
 use cluster_component::rpc::{Accounts, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash::{self, Trash};
@@ -24,6 +23,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
 const UNANSWERED: &str = "this peer has no further entries, but a member that does not answer can have more in its trash: repeat \
                           the restore when `ipfs-cluster-ctl health` misses no peer";
+const UNASKED: &str = "this peer has no further entries, but a member that runs an earlier version can have more in its trash: \
+                       repeat the restore there";
 
 impl Feed {
     /// The requests that are not in the pinset again. Sharded content is listed by its root.
@@ -112,10 +113,11 @@ impl Feed {
     /// A merge or a snapshot brings no trace of a request that was made and removed, or removed and made again, since this peer
     /// last heard of it, and other removals come without their time and user. This returns one that only another of these
     /// `members` finds. Unless the query names a CID, it fails if one of them does not answer.
-    pub(crate) async fn find_unseen(
+    pub(crate) async fn find_unseen<F: Future<Output = bool>>(
         &self,
         mut query: TrashQuery,
         mut members: BTreeSet<PeerId>,
+        has_trash: impl Fn(PeerId) -> F,
     ) -> Result<Option<Restored>, ClusterError> {
         query.before = None;
         let check = async |peer| {
@@ -125,9 +127,10 @@ impl Feed {
                 let page = match in_time(&*self.clock, 2 * ANSWERED_WITHIN, pages.next()).await {
                     Some(Some(Ok(page))) => page,
                     Some(None) => return Ok(None),
-                    // The reference and earlier builds.
-                    Some(Some(Err(error))) if matches!(error.kind, NoSuchMethod | Unauthorized) => return Ok(None),
                     _ if query.cid.is_some() => return Ok(None),
+                    Some(Some(Err(error))) if error.is_unknown_call() => {
+                        return if has_trash(peer).await { Err(ClusterError::NotReady(UNASKED)) } else { Ok(None) };
+                    }
                     _ => return Err(ClusterError::NotReady(UNANSWERED)),
                 };
                 self.catch_up().await?;

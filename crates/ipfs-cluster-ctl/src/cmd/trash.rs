@@ -18,6 +18,8 @@ pub(super) async fn list(context: &Context, args: Trash) -> Result<(), Failure> 
 
 pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Failure> {
     let (mut done, mut gone, mut failed) = (0, 0, 0);
+    let verb = if args.dry_run { "would be restored" } else { "restored" };
+    let summarize = |done, failed: u64| eprintln!("{} {verb}, {failed} failed", human::count(done, "pin"));
     let cids: BTreeSet<_> =
         if args.cids.is_empty() { [None].into() } else { args.cids.into_iter().map(Some).collect() };
     for cid in cids {
@@ -31,7 +33,7 @@ pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Fail
             }
             (results, _) => results?,
         };
-        while let Some(result) = results.try_next().await? {
+        while let Some(result) = results.try_next().await.inspect_err(|_| summarize(done, failed))? {
             show(context, &result, args.dry_run);
             *if result.error.is_empty() { &mut done } else { &mut failed } += 1;
             gone += u64::from(result.error.is_empty() && result.content == Remains::Gone);
@@ -40,8 +42,7 @@ pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Fail
     if done + failed == 0 {
         return Err(Failure::local("restoring", "no pin in the trash of this peer matches: see `pin trash`"));
     }
-    let verb = if args.dry_run { "would be restored" } else { "restored" };
-    eprintln!("{} {verb}, {failed} failed", human::count(done, "pin"));
+    summarize(done, failed);
     if gone > 0 {
         let pins = human::count(gone, "pin");
         eprintln!("The content of {pins} is gone. Add it again, unless the peers can fetch it from the IPFS network.");

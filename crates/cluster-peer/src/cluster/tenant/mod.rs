@@ -200,7 +200,7 @@ impl Pins for TenantView {
 
     async fn check_trash(&self, mut query: TrashQuery) -> Result<Option<Restored>, ClusterError> {
         query.owner = Some(self.owner.clone());
-        self.cluster.feed.find_unseen(query, self.cluster.roster.voters().await?).await
+        self.cluster.find_unseen(query).await
     }
 
     async fn restore_among(
