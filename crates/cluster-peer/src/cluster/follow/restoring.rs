@@ -9,7 +9,7 @@ use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
-use cluster_core::pinset::{follow, requests};
+use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::collections::BTreeMap;
@@ -199,9 +199,13 @@ impl MainCluster {
         Ok(change.map(|()| Outcome::Decided(planned)))
     }
 
-    /// Makes a request a new version of this peer, with the terms that its name had last.
+    /// Makes a request a new version of this peer, with the terms that its name had last. It keeps its own labels.
     fn follow_again(&self, name: &mut Name, pin: &mut Pin, followed: Followed) {
         let terms = name.following.terms().unwrap_or_else(|| Terms::given_to(pin, &name.path, &followed));
+        match name.following.labels(&name.path, &(pin.clone(), followed)) {
+            Some(start) => labels::remember(pin, &start),
+            None => name.record(name.following.forget_labels()),
+        }
         let (next, made) = self.next_entry(name, followed.keep);
         let followed = Followed { version: next.version.max(followed.version), ..next };
         followed.set(&mut pin.options, &name.path);
@@ -209,7 +213,6 @@ impl MainCluster {
         terms.raise(pin, &name.path);
         let version = Version::of(pin, &followed);
         name.record(name.following.start(version));
-        name.record(name.following.forget_labels());
         name.record(vec![name.following.made(version, terms)]);
     }
 

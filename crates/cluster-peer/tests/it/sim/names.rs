@@ -301,18 +301,23 @@ async fn restore(
 }
 
 /// Whether a new version has the pin name of a start that no other has overridden, and at least its terms. Starts that are
-/// ordered do not combine, so it then keeps exactly as many versions.
+/// ordered do not combine, so it then keeps exactly as many versions, unless a restored one has kept more.
 fn has_last_options(calls: &[Call], rules: Rules, version: &Pin) -> bool {
     let number: usize = version.options.name.parse().expect("the number of a call");
     let start = &calls[number];
     let starts = || calls.iter().enumerate().filter(|(_, call)| call.action.keep().is_some());
     let is_last =
         |own| !starts().any(|(position, call)| call.is_durable(rules) && call.overrides(position, own, rules));
-    // A restore that follows the name again brings its own pin name, and the terms that the name had last.
-    if calls.iter().any(|call| call.can_follow_again() && call.restored == Some(number) && is_last(call)) {
+    // A restore that follows the name again is a start too. With crdt, its version can have missed a later pin name.
+    let repeats = |call: &Call| call.can_follow_again() && call.restored == Some(number);
+    if rules.kind == Kind::Crdt && calls.iter().any(|call| repeats(call) && is_last(call)) {
         return true;
     }
     let keep = Followed::of(&version.options, PATH).map(|entry| entry.keep);
-    let has_keep = if rules.kind == Kind::Raft { keep == start.action.keep() } else { keep >= start.action.keep() };
+    let has_keep = if rules.kind == Kind::Raft && !calls.iter().any(Call::can_follow_again) {
+        keep == start.action.keep()
+    } else {
+        keep >= start.action.keep()
+    };
     is_last(start) && has_keep && (start.action != Action::FollowForGood || version.options.expire_at.is_zero())
 }

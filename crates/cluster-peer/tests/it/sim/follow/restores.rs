@@ -463,3 +463,22 @@ fn a_list_of_pins_does_not_give_a_version_the_name_of_another_owner() {
     let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
     assert_eq!(requests.by_owner[&Owner::followed(PATH)].options.name, PATH);
 }
+
+#[test]
+fn a_name_that_a_restore_follows_again_has_the_labels_of_its_last_start() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    for (item, name) in [(1, "first"), (2, "last")] {
+        let mut options = PinOptions { name: name.into(), ..PinOptions::default() };
+        Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+        point(&cluster, &[0, 1], item);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    }
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    point(&cluster, &[0, 1], 1);
+
+    restore(&cluster, 1);
+    point(&cluster, &[0, 1], 3);
+
+    cluster.run(180);
+    assert_eq!([1, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name), ["first", "last"]);
+}
