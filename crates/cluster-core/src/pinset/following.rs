@@ -17,6 +17,7 @@
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
 //! follow/HASH/made/VERSION/start the same for a version that a client has asked for
+//! follow/HASH/dropped/VERSION    a client has removed this version before it had got the terms of the name
 //! follow/HASH/imported/CID       an import has brought this version
 //! ```
 //!
@@ -254,6 +255,21 @@ impl Following {
         self.outdated(version, terms).next().is_some()
     }
 
+    /// The edits with which a client removes these versions, before they are [forgotten](Self::forget). Another peer can be
+    /// giving one the terms at this moment, which brings it back.
+    #[must_use]
+    pub fn drop_late(&self, removed: &[Version]) -> Vec<Edit> {
+        let Some(terms) = self.terms() else { return Vec::new() };
+        let late = removed.iter().filter(|version| self.has_other_terms(**version, terms));
+        late.map(|version| Edit::Record(self.drop_of(*version), Some(vec![1]))).collect()
+    }
+
+    /// Whether that has happened to this version. One that an import has brought back has no record of its own.
+    #[must_use]
+    pub fn was_dropped(&self, version: Version) -> bool {
+        self.records.contains_key(&self.drop_of(version)) && self.is_own(version)
+    }
+
     /// The edits with which these versions get the terms. What a client changes in them later stays.
     #[must_use]
     pub fn raised(&self, versions: &[Version], terms: Terms) -> Vec<Edit> {
@@ -389,6 +405,10 @@ impl Following {
             let given = self.records.get(key).and_then(|record| record.strip_prefix(&maker[..]));
             given.and_then(Terms::parse).is_some_and(|given| given != terms)
         })
+    }
+
+    fn drop_of(&self, version: Version) -> String {
+        self.key_of(version).replacen("/made/", "/dropped/", 1)
     }
 
     fn import_of(&self, cid: Cid) -> String {

@@ -1,12 +1,11 @@
 //! Versions that peers have made before they knew of a change of their name: its terms, its labels, or its stop.
 //!
-//! With crdt, a rewrite wins against a removal, and can win against other labels. No client has asked for it at this time, so
-//! it waits until all members say that they have the same requests.
+//! With crdt, a rewrite wins against a removal that it has not seen. Labels can wait until all members have the same requests.
+//! Terms wait only for a majority, because exports and backups need them. A removal that this misses has a record, and is repeated.
 
 use super::name::Name;
 use crate::cluster::MainCluster;
 use crate::pinlog::Change;
-use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
@@ -14,14 +13,15 @@ use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, Pin, Purpose, Requests, Timestamp};
 
-const AWAITS_LIFE: &str = "an expired version stays, because its name lives longer, and is renewed when all members answer: start \
-                           those that are down, or remove them with `ipfs-cluster-ctl peers rm`";
+const AWAITS_LIFE: &str =
+    "an expired version stays until most members have it, and then gets the longer life of its name";
 
 impl MainCluster {
     /// Gives the late versions the terms of their name.
     pub(super) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let late = with_other_terms(&mut self.read_name(path)?).into_iter().flat_map(|(_, late)| late);
-        let agreed = self.rewritable(late.map(|version| version.cid).collect()).await?;
+        // Lookups go on without a majority.
+        let agreed = self.planner.confirmed(&Vec::from_iter(late.map(|version| version.cid))).await.unwrap_or_default();
         let decide = async |mut name: Name, []: [Requests; 0]| {
             let Some((terms, mut late)) = with_other_terms(&mut name) else { return Ok(Change::none(Some(()))) };
             late.retain(|version| agreed.contains(&version.cid));
@@ -54,7 +54,10 @@ impl MainCluster {
     /// Gives the late versions the labels of their name.
     pub(super) async fn relabel_late(&self, path: &str) -> Result<(), ClusterError> {
         let late = Vec::from_iter(relabelled(&self.read_name(path)?).into_iter().map(|pin| pin.cid));
-        for cid in self.rewritable(late).await? {
+        if late.is_empty() {
+            return Ok(());
+        }
+        for cid in self.planner.unanimous(&late).await? {
             let decide = async |mut name: Name, [before]: [Requests; 1]| {
                 if let Some(pin) = relabelled(&name).into_iter().find(|pin| pin.cid == cid) {
                     name.change
@@ -67,23 +70,18 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
+    /// Removes the versions that peers have made before they knew of a stop, or rewritten before they knew of their removal.
+    /// Returns whether the name has others.
     pub(super) async fn remove_late(&self, seen: &Name) -> Result<bool, ClusterError> {
         // The change of a client wins against a removal that has not seen it.
         let is_unchanged = |cid| seen.version(cid).is_some_and(|(pin, _)| Terms::remembered(pin, &seen.path).is_none());
-        let is_late = |version: &Version| seen.following.was_made(*version) && is_unchanged(version.cid);
+        let is_stopped = seen.following.is_stopped();
+        let has_ended = |version| is_stopped && seen.following.was_made(version) || seen.following.was_dropped(version);
+        let is_late = |version: &Version| has_ended(*version) && is_unchanged(version.cid);
         let (mut late, others): (Vec<Version>, _) = seen.identities().into_iter().partition(is_late);
         let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
         late.retain(|version| confirmed.contains(&version.cid));
         self.remove_unless_changed(seen, &late).await.map(|()| !others.is_empty())
-    }
-
-    /// Raft refuses a rewrite that has missed a change.
-    async fn rewritable(&self, cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
-        if cids.is_empty() || self.parts.consensus.leadership() != Leadership::EveryPeer {
-            return Ok(cids);
-        }
-        self.planner.unanimous(&cids).await
     }
 }
 

@@ -62,6 +62,9 @@ impl MainCluster {
             let has_others = self.remove_late(&name).await?;
             return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
         }
+        if name.identities().into_iter().any(|version| name.following.was_dropped(version)) {
+            let _retried_at_the_next_lookup = self.remove_late(&name).await;
+        }
         if is_left_to_other {
             // A peer that writes no records does not give the terms of a start to the earlier versions either.
             return if name.following.is_own(Version::of(pin, latest)) { Ok(()) } else { self.raise_late(path).await };

@@ -96,6 +96,10 @@ impl MainCluster {
             self.followed.note(&pin);
             let mut name = self.read_name(path)?;
             name.adopt_terms();
+            // An expiry must lose against a renewal.
+            if !pin.is_expired(self.parts.clock.now().wall) {
+                name.record(name.following.drop_late(&[Version::of(&pin, &entry)]));
+            }
             name.record(name.following.forget_entry(Version::of(&pin, &entry)));
             if if_last == IfLast::End && name.versions.len() == 1 {
                 Box::pin(self.find_versions()).await?;
@@ -135,6 +139,7 @@ impl MainCluster {
             let Some((latest, _)) = name.versions.first().cloned() else { return Ok(Change::none(None)) };
             let all = name.identities();
             name.adopt_terms();
+            name.record(name.following.drop_late(&all));
             name.record(name.following.stop(&all));
             self.remove_versions(&mut name, &all).await?;
             Ok(name.decided(Some(latest)))

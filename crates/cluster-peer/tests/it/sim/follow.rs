@@ -379,7 +379,7 @@ fn versions_that_a_peer_has_made_while_it_was_cut_off_get_the_new_options_of_the
 }
 
 #[test]
-fn late_versions_neither_expire_nor_come_back_while_a_member_can_have_removed_one() {
+fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends() {
     let cluster = Cluster::of(3, &Setup { follow_interval: cluster_types::GoDuration::from_secs(600), ..setup(1, 1) });
     follow_at(&cluster, 1, 9, in_a_minute(&cluster).saturating_add(Duration::from_secs(2_400)));
     cluster.run(5);
@@ -400,8 +400,9 @@ fn late_versions_neither_expire_nor_come_back_while_a_member_can_have_removed_on
     let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
     assert!(!removed.options.expire_at.is_zero(), "it is still late");
     cluster.run(2_400);
-    assert_eq!(pinned(&cluster), [1, 2, 3]);
+    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
     cluster.net.heal();
+    cluster.run(1_200);
 
     assert_eq!(pinned(&cluster), [1, 3]);
     assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);

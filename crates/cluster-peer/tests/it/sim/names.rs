@@ -209,9 +209,7 @@ impl Name {
             self.is_decided(rules, |it| it.action == FollowForGood, |it| matches!(it.action, Stop | FollowForYear));
         let calls = self.calls.lock();
         let was_called = |action| calls.iter().any(|call| call.action == action);
-        // A version that has missed a start gets its life when all members answer. The last one has missed none.
-        let can_wait = rules.kind == Kind::Crdt && rules.lost.is_some() && self.target != VERSIONS;
-        let is_lasting = |pin: &Pin| pin.options.expire_at.is_zero() || can_wait || was_called(Shorten(self.target));
+        let is_lasting = |pin: &Pin| pin.options.expire_at.is_zero() || was_called(Shorten(self.target));
         let has_previous = self.previous.is_none_or(|previous| versions.contains(&previous));
         let number = |item: &u8| version(*item).and_then(|pin| Followed::of(&pin.options, PATH)).map(|it| it.version);
         let is_latest = versions.iter().all(|other| number(other) <= number(&self.target));
