@@ -11,7 +11,7 @@ use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, Pin, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, Timestamp};
 
 const AWAITS_LIFE: &str =
     "an expired version stays until most members have it, and then gets the longer life of its name";
@@ -96,12 +96,13 @@ fn with_other_terms(name: &mut Name) -> Option<(Terms, Vec<Version>)> {
     Some((terms, late))
 }
 
-/// The versions that have missed the labels of the last start, with those labels.
+/// The versions that have missed the labels of the last start, with those labels. Sharded content has those of its root.
 fn relabelled(name: &Name) -> Vec<Pin> {
     let latest = name.versions.first().filter(|_| !name.following.is_stopped());
     let Some(start) = latest.and_then(|latest| name.following.labels(&name.path, latest)) else { return Vec::new() };
     let is_late = |(pin, entry): &&(Pin, Followed)| {
         follow::is_exclusive(pin)
+            && name.requests[&pin.cid].by_owner.values().all(|request| request.kind == PinType::Data)
             && labels::has_missed(pin, &start, &name.path)
             && name.following.is_own(Version::of(pin, entry))
     };
