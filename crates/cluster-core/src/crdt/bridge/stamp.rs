@@ -87,6 +87,11 @@ pub(in crate::crdt) fn is_element(addition: &Addition) -> bool {
     [STAMPED, addition.height].contains(&addition.dot.author.high)
 }
 
+/// Whether it is one without a stamp, as the reference writes them.
+pub(in crate::crdt) fn is_unstamped_element(addition: &Addition) -> bool {
+    addition.dot.author.high == addition.height
+}
+
 /// The dots of the nodes that a seal lists. None if it is invalid.
 pub(in crate::crdt) fn sealed_dots(seal: &[u8]) -> Vec<Dots> {
     let seal = Seal::decode(seal).unwrap_or_default();

@@ -7,11 +7,11 @@
 
 use super::step::Changes;
 use super::{Addition, Row, Space, Step, value_of};
-use crate::crdt::bridge::stamp::is_element;
+use crate::crdt::bridge::stamp::{is_element, is_unstamped_element};
 use crate::crdt::draft::page;
 use crate::pinset::follow;
 use bytes::Bytes;
-use cluster_types::follow::Followed;
+use cluster_types::follow::{Followed, KEY_PREFIX};
 use cluster_types::pin_proto::count_allocations;
 use cluster_types::store::StoreError;
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions, PinType, Requests};
@@ -45,6 +45,22 @@ impl Addition {
         mark.is_some_and(|mark| (kind as u8..=Kind::Provisional as u8).contains(mark)) && !is_element(self)
     }
 
+    /// Whether it is from the reference, and can have the entry of a followed name. This does not decode it.
+    fn can_have_copied_entry(&self) -> bool {
+        is_unstamped_element(self) && self.value.windows(KEY_PREFIX.len()).any(|bytes| bytes == KEY_PREFIX.as_bytes())
+    }
+
+    /// The request that it stands for. The reference makes no versions of names, but its update copies all metadata from
+    /// another pin. With that, the pin of a client would end with the versions.
+    fn meant_request(&self, cid: Cid) -> Option<Pin> {
+        let pin = Pin::from_proto(&self.value, Some(cid)).ok()?;
+        Some(if pin.options.pin_update.is_some() && self.can_have_copied_entry() {
+            follow::unfollowed(pin)
+        } else {
+            pin
+        })
+    }
+
     /// Its value, without the mark of a combination.
     pub(super) fn unmarked(&self) -> &[u8] {
         &self.value[if self.is_combination() { COMBINATION.len() + 1 } else { 0 }..]
@@ -52,9 +68,11 @@ impl Addition {
 }
 
 impl Row {
-    /// Whether it has anything but one version of one request.
+    /// Whether it has anything but one version of one request, which counts as it is.
     fn can_conflict(&self) -> bool {
-        self.0.len() > 1 || self.0.iter().any(|addition| addition.owner.is_none() || addition.is_combination())
+        let is_special =
+            |only: &Addition| only.owner.is_none() || only.is_combination() || only.can_have_copied_entry();
+        self.0.len() > 1 || self.0.iter().any(is_special)
     }
 
     /// Whether a row that has just changed can need to be settled.
@@ -181,12 +199,11 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
         |version: &Addition| *heights.entry(version.dot.author).or_insert(version.height) == version.height;
     versions.retain(|version| version.is_combination() || is_last(version));
     let [highest, others @ ..] = &versions[..] else { return None };
-    if others.iter().all(|other| other.value == highest.value) {
+    if others.iter().all(|other| other.value == highest.value) && !highest.can_have_copied_entry() {
         return None;
     }
     let pin = Pin::from_proto(&highest.value, Some(cid)).ok()?;
-    let mut pins =
-        Vec::from_iter(versions.iter().filter_map(|version| Pin::from_proto(&version.value, Some(cid)).ok()));
+    let mut pins = Vec::from_iter(versions.iter().filter_map(|version| version.meant_request(cid)));
     // A direct pin would keep one block in place of all shards.
     if let Some(at) = pins.iter().position(|root| root.kind == PinType::Meta)
         && pins[..at].iter().all(|higher| higher.max_depth != -1)
@@ -245,6 +262,23 @@ mod tests {
     use super::*;
     use cluster_testkit::contract::{cid, pin};
     use cluster_types::Timestamp;
+
+    #[test]
+    fn an_update_at_the_reference_is_no_version_of_a_name() {
+        let mut update = pin(1, "release");
+        update.options.pin_update = Some(cid(2));
+        let wanted = marked(&update, Kind::Shared);
+        Followed::default().set(&mut update.options, "/ipns/name");
+        let settled = |high| {
+            let dot = Dot { author: Author { high, low: 1 }, counter: 0 };
+            let value = value_of(cid(1), &update.to_proto());
+            let row = Row(vec![Addition { dot, height: 7, owner: Some(Owner::SHARED), value }]);
+            (row.is_unsettled(cid(1)), Vec::from_iter(row.combined_requests(cid(1), Kind::Shared).into_values()))
+        };
+
+        assert_eq!(settled(7), (true, vec![(7, wanted)]));
+        assert_eq!(settled(u64::MAX), (false, Vec::new()), "early builds have made their versions in this form");
+    }
 
     #[test]
     fn a_version_is_not_combined_with_an_earlier_one_of_its_author() {

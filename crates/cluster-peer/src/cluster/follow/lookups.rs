@@ -50,15 +50,14 @@ impl MainCluster {
 
     async fn follow(&self, path: &str, unable: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
         let name = self.read_name(path)?;
-        if self.parts.consensus.is_catching_up() {
-            return Ok(());
-        }
-        self.remove_copied_entries(&name).await?;
         let Some((pin, latest)) = name.versions.first() else { return Ok(()) };
         let present = self.roster.present().await?;
         // Peers can get different answers while a change spreads. So only one of them looks, as long as it can.
         let looks = |by: PeerId| by != self.parts.rpc.me() && present.contains(&by) && self.roster.is_voter(&by);
         let is_left_to_other = latest.by.filter(|by| !unable.contains(by)).is_some_and(looks);
+        if self.parts.consensus.is_catching_up() {
+            return Ok(());
+        }
         if name.following.is_stopped() {
             let has_others = self.remove_late(&name).await?;
             return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };

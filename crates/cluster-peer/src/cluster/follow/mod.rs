@@ -1,7 +1,6 @@
 //! What clients do with followed names: follow them, stop them, and restore their versions. The rules are in
 //! `cluster_core::pinset::follow`, and the records in `following` next to it.
 
-mod copied;
 mod late;
 mod lookups;
 mod name;
@@ -102,7 +101,7 @@ impl MainCluster {
                 name.record(name.following.drop_late(&[Version::of(&pin, &entry)]));
             }
             name.record(name.following.forget_entry(Version::of(&pin, &entry)));
-            if if_last == IfLast::End && name.versions.len() == 1 && name.version(pin.cid).is_some() {
+            if if_last == IfLast::End && name.versions.len() == 1 {
                 Box::pin(self.find_versions()).await?;
                 if self.read_name(path)?.versions.len() == 1 {
                     name.record(name.following.end());

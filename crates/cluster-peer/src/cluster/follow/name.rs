@@ -30,8 +30,6 @@ pub(super) struct Name {
     pub(super) versions: Vec<(Pin, Followed)>,
     /// All requests for their CIDs.
     pub(super) requests: BTreeMap<Cid, Requests>,
-    /// The pins that have [copied](super::copied) the entry of a version.
-    pub(super) copied: BTreeMap<Cid, Requests>,
     pub(super) change: Change<()>,
 }
 
@@ -68,15 +66,10 @@ impl MainCluster {
             let mut change = Change::none(());
             change.add_basis(Basis::of_records(&prefix, &records));
             let following = Following::new(path, records);
-            let mut requests = BTreeMap::new();
-            let mut copied = BTreeMap::new();
-            for (cid, all) in self.followed.read(path, following.cids())? {
-                change.add_basis(Basis::of(cid, &all));
-                let kind = if self.has_copied_entry(&all, path)? { &mut copied } else { &mut requests };
-                kind.insert(cid, all);
-            }
+            let requests = self.followed.read(path, following.cids())?;
+            requests.iter().for_each(|(cid, requests)| change.add_basis(Basis::of(*cid, requests)));
             let versions = follow::versions(requests.values(), path);
-            Ok(Name { path: path.to_owned(), following, versions, requests, copied, change })
+            Ok(Name { path: path.to_owned(), following, versions, requests, change })
         })
     }
 

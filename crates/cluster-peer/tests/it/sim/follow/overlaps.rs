@@ -222,21 +222,3 @@ fn a_start_at_an_earlier_build_that_does_the_lookups_renews_the_earlier_versions
 
     assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
 }
-
-#[test]
-fn an_update_of_a_version_at_the_reference_is_an_ordinary_pin() {
-    for unpins_source in [false, true] {
-        let cluster = following();
-        let mut update = Pin { cid: cid(2), ..cluster.stored(0, 1).expect("pinned") };
-        update.options.pin_update = Some(cid(1));
-        let consensus = cluster.peers[0].consensus();
-        let mut edits = vec![Edit::Request(Owner::SHARED, update)];
-        edits.extend(unpins_source.then_some(Edit::Unpin(cid(1))));
-        cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
-
-        point(&cluster, &[0, 1, 2], 3);
-
-        assert_eq!(pinned(&cluster), if unpins_source { vec![2] } else { vec![2, 3] });
-        assert_eq!(Followed::of(&cluster.stored(0, 2).expect("pinned").options, PATH), None);
-    }
-}
