@@ -217,6 +217,12 @@ pub(crate) fn keep_younger(version: &mut Pin, other: &Pin) {
     version.timestamp = other.timestamp;
 }
 
+/// Whether a client has written the entries of this pin, to follow names. Those of a version name the peer that has made it.
+#[must_use]
+pub fn is_start(pin: &Pin) -> bool {
+    pin.options.pin_update.is_none() && Followed::all(&pin.options).all(|(_, entry)| entry.by.is_none())
+}
+
 /// A pin without its metadata about followed names.
 #[must_use]
 pub fn unfollowed(mut pin: Pin) -> Pin {

@@ -45,20 +45,19 @@ impl Addition {
         mark.is_some_and(|mark| (kind as u8..=Kind::Provisional as u8).contains(mark)) && !is_element(self)
     }
 
-    /// Whether it is from the reference, and can have the entry of a followed name. This does not decode it.
+    /// Whether it is from the reference, and can have copied the entry of a version. This does not decode it. The first node
+    /// of a DAG has nothing to copy from: it has its entries from an import.
     fn can_have_copied_entry(&self) -> bool {
-        is_unstamped_element(self) && self.value.windows(KEY_PREFIX.len()).any(|bytes| bytes == KEY_PREFIX.as_bytes())
+        let has_entry = || self.value.windows(KEY_PREFIX.len()).any(|bytes| bytes == KEY_PREFIX.as_bytes());
+        is_unstamped_element(self) && self.height > 1 && has_entry()
     }
 
-    /// The request that it stands for. The reference makes no versions of names, but its update copies all metadata from
-    /// another pin. With that, the pin of a client would end with the versions.
+    /// The request that it stands for. The reference makes no versions of names, but it and its clients copy metadata from
+    /// other pins. With that, the pin of a client would end with the versions.
     fn meant_request(&self, cid: Cid) -> Option<Pin> {
         let pin = Pin::from_proto(&self.value, Some(cid)).ok()?;
-        Some(if pin.options.pin_update.is_some() && self.can_have_copied_entry() {
-            follow::unfollowed(pin)
-        } else {
-            pin
-        })
+        let is_copy = self.can_have_copied_entry() && !follow::is_start(&pin);
+        Some(if is_copy { follow::unfollowed(pin) } else { pin })
     }
 
     /// Its value, without the mark of a combination.
@@ -70,14 +69,12 @@ impl Addition {
 impl Row {
     /// Whether it has anything but one version of one request, which counts as it is.
     fn can_conflict(&self) -> bool {
-        let is_special =
-            |only: &Addition| only.owner.is_none() || only.is_combination() || only.can_have_copied_entry();
-        self.0.len() > 1 || self.0.iter().any(is_special)
+        self.0.len() > 1 || self.0.iter().any(|only| only.owner.is_none() || only.is_combination())
     }
 
     /// Whether a row that has just changed can need to be settled.
     pub(super) fn is_unsettled(&self, cid: Cid) -> bool {
-        self.can_conflict() || self.cut_allocations(cid).is_some()
+        self.can_conflict() || self.0.iter().any(Addition::can_have_copied_entry) || self.cut_allocations(cid).is_some()
     }
 
     /// The allocations that stay, if there are too many: the request that wanted them was removed. The reference keeps
@@ -263,21 +260,29 @@ mod tests {
     use cluster_testkit::contract::{cid, pin};
     use cluster_types::Timestamp;
 
+    const PATH: &str = "/ipns/name";
+
     #[test]
-    fn an_update_at_the_reference_is_no_version_of_a_name() {
-        let mut update = pin(1, "release");
-        update.options.pin_update = Some(cid(2));
-        let wanted = marked(&update, Kind::Shared);
-        Followed::default().set(&mut update.options, "/ipns/name");
-        let settled = |high| {
+    fn a_pin_of_the_reference_with_a_copied_entry_is_no_version_of_a_name() {
+        let with_entry = |by, pin_update| {
+            let mut pin = pin(1, "release");
+            pin.options.pin_update = pin_update;
+            Followed { by, ..Followed::default() }.set(&mut pin.options, PATH);
+            pin
+        };
+        let settled = |pin: &Pin, high, height| {
             let dot = Dot { author: Author { high, low: 1 }, counter: 0 };
-            let value = value_of(cid(1), &update.to_proto());
-            let row = Row(vec![Addition { dot, height: 7, owner: Some(Owner::SHARED), value }]);
-            (row.is_unsettled(cid(1)), Vec::from_iter(row.combined_requests(cid(1), Kind::Shared).into_values()))
+            let value = value_of(cid(1), &pin.to_proto());
+            let row = Row(vec![Addition { dot, height, owner: Some(Owner::SHARED), value }]);
+            row.combined_requests(cid(1), Kind::Shared).into_values().find(|_| row.is_unsettled(cid(1)))
         };
 
-        assert_eq!(settled(7), (true, vec![(7, wanted)]));
-        assert_eq!(settled(u64::MAX), (false, Vec::new()), "early builds have made their versions in this form");
+        for copy in [with_entry(Some(PeerId::random()), None), with_entry(None, Some(cid(2)))] {
+            assert_eq!(settled(&copy, 7, 7), Some((7, marked(&follow::unfollowed(copy.clone()), Kind::Shared))));
+            assert_eq!(settled(&copy, u64::MAX, 7), None, "early builds have made their versions in this form");
+            assert_eq!(settled(&copy, 1, 1), None, "it was imported");
+        }
+        assert_eq!(settled(&with_entry(None, None), 7, 7), None, "a client asks to follow the name");
     }
 
     #[test]

@@ -222,3 +222,15 @@ fn a_start_at_an_earlier_build_that_does_the_lookups_renews_the_earlier_versions
 
     assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
 }
+
+#[test]
+fn a_pin_with_the_metadata_of_its_version_outlasts_that() {
+    let cluster = following();
+    let copy = Pin::new(cid(1), cluster.stored(0, 1).expect("pinned").options);
+
+    cluster.ask(0, |c| async move { c.pin(copy).await }).expect("pinned");
+    point(&cluster, &[0, 1, 2], 2);
+
+    assert_eq!(pinned(&cluster), [1, 2]);
+    assert_eq!(Followed::of(&cluster.stored(0, 1).expect("pinned").options, PATH), None);
+}
