@@ -17,7 +17,8 @@
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
 //! follow/HASH/made/VERSION/start the same for a version that a client has asked for
-//! follow/HASH/dropped/VERSION    a client has removed this version before it had got the terms of the name
+//! follow/HASH/dropped/VERSION    a client has removed this version before it had got the terms of the name. If a client had
+//!                                changed its own, the record has those that it would get
 //! follow/HASH/imported/CID       an import has brought this version
 //! ```
 //!
@@ -255,19 +256,28 @@ impl Following {
         self.outdated(version, terms).next().is_some()
     }
 
-    /// The edits with which a client removes these versions, before they are [forgotten](Self::forget). Another peer can be
-    /// giving one the terms at this moment, which brings it back.
+    /// The edit with which a client removes this version, before it is [forgotten](Self::forget). Another peer can be giving
+    /// it the terms at this moment, which brings it back. The record stays, because that peer can be away for any time.
     #[must_use]
-    pub fn drop_late(&self, removed: &[Version]) -> Vec<Edit> {
-        let Some(terms) = self.terms() else { return Vec::new() };
-        let late = removed.iter().filter(|version| self.has_other_terms(**version, terms));
-        late.map(|version| Edit::Record(self.drop_of(*version), Some(vec![1]))).collect()
+    pub fn drop_late(&self, path: &str, (pin, entry): &(Pin, Followed)) -> Option<Edit> {
+        let version = Version::of(pin, entry);
+        let terms = self.terms().filter(|terms| self.has_other_terms(version, *terms))?;
+        let changed = Terms::remembered(pin, path).map(|_| Terms::of(pin, entry).and(terms));
+        Some(Edit::Record(self.drop_of(version), Some(changed.map_or(vec![1], |own| own.text().into()))))
     }
 
-    /// Whether that has happened to this version. One that an import has brought back has no record of its own.
+    /// Whether only a peer has kept this version alive: it has made it before it knew of a stop, or rewritten it before it knew
+    /// of its removal. The change of a client wins against a removal that has not seen it.
     #[must_use]
-    pub fn was_dropped(&self, version: Version) -> bool {
-        self.records.contains_key(&self.drop_of(version)) && self.is_own(version)
+    pub fn has_ended(&self, path: &str, (pin, entry): &(Pin, Followed)) -> bool {
+        let version = Version::of(pin, entry);
+        // One that an import has brought back has no record of its own.
+        let dropped = self.records.get(&self.drop_of(version)).filter(|_| self.is_own(version));
+        if Terms::remembered(pin, path).is_none() {
+            return dropped.is_some() || self.is_stopped() && self.was_made(version);
+        }
+        let seen = dropped.and_then(|record| Terms::parse(record)).zip(self.terms());
+        seen.is_some_and(|(seen, terms)| seen.and(terms) == Terms::of(pin, entry).and(terms))
     }
 
     /// The edits with which these versions get the terms. What a client changes in them later stays.

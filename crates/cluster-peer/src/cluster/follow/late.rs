@@ -70,18 +70,18 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Removes the versions that peers have made before they knew of a stop, or rewritten before they knew of their removal.
-    /// Returns whether the name has others.
+    /// Removes the versions that [have ended](cluster_core::pinset::following::Following::has_ended). Returns whether the name
+    /// has others.
     pub(super) async fn remove_late(&self, seen: &Name) -> Result<bool, ClusterError> {
-        // The change of a client wins against a removal that has not seen it.
-        let is_unchanged = |cid| seen.version(cid).is_some_and(|(pin, _)| Terms::remembered(pin, &seen.path).is_none());
-        let is_stopped = seen.following.is_stopped();
-        let has_ended = |version| is_stopped && seen.following.was_made(version) || seen.following.was_dropped(version);
-        let is_late = |version: &Version| has_ended(*version) && is_unchanged(version.cid);
-        let (mut late, others): (Vec<Version>, _) = seen.identities().into_iter().partition(is_late);
-        let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
-        late.retain(|version| confirmed.contains(&version.cid));
-        self.remove_unless_changed(seen, &late).await.map(|()| !others.is_empty())
+        let ended = seen.versions.iter().filter(|version| seen.following.has_ended(&seen.path, version));
+        let mut late = Vec::from_iter(ended.map(|(pin, entry)| Version::of(pin, entry)));
+        let has_others = late.len() < seen.versions.len();
+        if !late.is_empty() {
+            let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
+            late.retain(|version| confirmed.contains(&version.cid));
+            self.remove_unless_changed(seen, &late).await?;
+        }
+        Ok(has_others)
     }
 }
 

@@ -98,7 +98,7 @@ impl MainCluster {
             name.adopt_terms();
             // An expiry must lose against a renewal.
             if !pin.is_expired(self.parts.clock.now().wall) {
-                name.record(name.following.drop_late(&[Version::of(&pin, &entry)]));
+                name.record(Vec::from_iter(name.following.drop_late(path, &(pin.clone(), entry))));
             }
             name.record(name.following.forget_entry(Version::of(&pin, &entry)));
             if if_last == IfLast::End && name.versions.len() == 1 {
@@ -139,7 +139,7 @@ impl MainCluster {
             let Some((latest, _)) = name.versions.first().cloned() else { return Ok(Change::none(None)) };
             let all = name.identities();
             name.adopt_terms();
-            name.record(name.following.drop_late(&all));
+            name.record(name.versions.iter().filter_map(|version| name.following.drop_late(path, version)).collect());
             name.record(name.following.stop(&all));
             self.remove_versions(&mut name, &all).await?;
             Ok(name.decided(Some(latest)))

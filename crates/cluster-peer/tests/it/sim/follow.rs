@@ -1,5 +1,6 @@
 //! A followed name in a cluster whose peers fail, or disagree about where it leads.
 
+mod late;
 mod overlaps;
 mod restores;
 
@@ -376,36 +377,6 @@ fn versions_that_a_peer_has_made_while_it_was_cut_off_get_the_new_options_of_the
     cluster.run(3_600);
 
     assert_eq!(pinned(&cluster), [1, 2, 3]);
-}
-
-#[test]
-fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends() {
-    let cluster = Cluster::of(3, &Setup { follow_interval: cluster_types::GoDuration::from_secs(600), ..setup(1, 1) });
-    follow_at(&cluster, 1, 9, in_a_minute(&cluster).saturating_add(Duration::from_secs(2_400)));
-    cluster.run(5);
-    let cut = || cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
-    cut();
-    let mut lasting = PinOptions::default();
-    Followed { keep: 9, ..Followed::default() }.set(&mut lasting, PATH);
-    cluster.ask(2, |c| async move { c.pin_path(PATH, lasting).await }).expect("pinned");
-    for item in [2, 3] {
-        point(&cluster, &[0, 1], item);
-        cluster.run(620);
-    }
-    point(&cluster, &[2], 3);
-    cluster.net.heal();
-    cluster.run(200);
-    cut();
-
-    let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
-    assert!(!removed.options.expire_at.is_zero(), "it is still late");
-    cluster.run(2_400);
-    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
-    cluster.net.heal();
-    cluster.run(1_200);
-
-    assert_eq!(pinned(&cluster), [1, 3]);
-    assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);
 }
 
 #[test]

@@ -1,0 +1,58 @@
+//! The majority gives versions the terms of their name, while a client changes them at a member that is cut off.
+
+use super::*;
+
+fn cut_off_third(cluster: &Cluster) {
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+}
+
+/// Versions 2 and 3 have an expiry, which their name has lost. The next lookup is minutes away.
+fn with_late_versions() -> Cluster {
+    let cluster = Cluster::of(3, &Setup { follow_interval: cluster_types::GoDuration::from_secs(600), ..setup(1, 1) });
+    follow_at(&cluster, 1, 9, in_a_minute(&cluster).saturating_add(Duration::from_secs(2_400)));
+    cluster.run(5);
+    cut_off_third(&cluster);
+    let mut lasting = PinOptions::default();
+    Followed { keep: 9, ..Followed::default() }.set(&mut lasting, PATH);
+    cluster.ask(2, |c| async move { c.pin_path(PATH, lasting).await }).expect("pinned");
+    for item in [2, 3] {
+        point(&cluster, &[0, 1], item);
+        cluster.run(620);
+    }
+    point(&cluster, &[2], 3);
+    cluster.net.heal();
+    cluster.run(200);
+    cluster
+}
+
+fn set_at_third(cluster: &Cluster, edit: impl FnOnce(&mut PinChange)) {
+    let mut change = PinChange::default();
+    edit(&mut change);
+    cluster.ask(2, |c| async move { c.pin_set(cid(2), change).await }).expect("changed");
+    cluster.run(5);
+}
+
+fn renew_and_heal(cluster: &Cluster) {
+    cluster.run(2_400);
+    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
+    cluster.net.heal();
+    cluster.run(1_200);
+}
+
+#[test]
+fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends() {
+    for was_changed in [false, true] {
+        let cluster = with_late_versions();
+        if was_changed {
+            set_at_third(&cluster, |change| change.replication_max = Some(2));
+        }
+        cut_off_third(&cluster);
+
+        let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+        assert!(!removed.options.expire_at.is_zero(), "it is still late");
+        renew_and_heal(&cluster);
+
+        assert_eq!(pinned(&cluster), [1, 3], "was changed: {was_changed}");
+        assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);
+    }
+}
