@@ -56,3 +56,15 @@ fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends(
         assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);
     }
 }
+
+#[test]
+fn the_renewal_of_a_late_version_keeps_the_name_that_a_client_gives_it_meanwhile() {
+    let cluster = with_late_versions();
+    cut_off_third(&cluster);
+
+    set_at_third(&cluster, |change| change.name = Some("a".into()));
+    renew_and_heal(&cluster);
+
+    let options = cluster.stored(0, 2).expect("pinned").options;
+    assert_eq!((&*options.name, options.expire_at), ("a", Timestamp::ZERO));
+}
