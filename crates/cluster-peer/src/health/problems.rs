@@ -71,7 +71,9 @@ impl Health {
         let (below, takers) = (&copies.below, self.planner.takers(&self.planner.choice(facts.clone())));
         let crowded = self.state.placements()?.into_iter().filter(|(at, _)| is_crowded(facts, &at.peers, &takers));
         let too_few = match self.is_repinning_disabled {
-            true => "fewer copies than the minimum: no new copies are made because cluster.disable_repinning is set",
+            true => {
+                "fewer copies than the minimum: peers that are down or fail are not replaced, because cluster.disable_repinning is set"
+            }
             false => "fewer copies than the minimum: new copies will be made if there are enough other peers",
         };
         let without_copy = below.without_copy + copies.awaited + copies.never_arrived;
