@@ -71,9 +71,6 @@ impl IpfsHttp {
         let daemon = self.daemon.separate();
         let mut sightings = Sightings { last: Some(Sighting { id, connection: 0 }), ..Sightings::default() };
         loop {
-            if let Some(folder) = &self.folder {
-                let _reported_by_health = pins_lost::time(folder).await;
-            }
             sleep(&*self.clock, ASK_INTERVAL).await;
             let answer =
                 daemon.call("id", ASK_TIMEOUT).await.and_then(|answer| Self::read::<super::IdAnswer>("id", &answer));
@@ -140,9 +137,18 @@ impl IpfsHttp {
         }
     }
 
+    /// Reads the note of a lost datastore for as long as it exists. Only a start writes one. `health` reports the errors.
+    async fn watch_pins_lost(&self) {
+        while let Some(folder) = &self.folder
+            && !matches!(pins_lost::time(folder).await, Ok(None))
+        {
+            sleep(&*self.clock, ASK_INTERVAL).await;
+        }
+    }
+
     pub(super) async fn run(self: Arc<Self>) {
         let id = self.wait_for_daemon().await;
-        futures::join!(self.watch(id), self.keep_connected(), self.look_for_losses());
+        futures::join!(self.watch(id), self.keep_connected(), self.look_for_losses(), self.watch_pins_lost());
     }
 }
 
