@@ -1,5 +1,8 @@
 //! Remembers that a peer has lost its datastore. The blocks of its daemon can then look like garbage, so none is collected
 //! until the pinset is back. The note is a file with the time of the loss, which the operator can delete.
+//!
+//! A datastore in an older state has lost only its latest pins. Nothing shows that these are back, because other members can be
+//! from the same snapshot. So only the operator deletes that note.
 
 use crate::component::GcRootsPort;
 use crate::errors::ConnectorError;
@@ -13,6 +16,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The name of the file. It contains whole seconds since 1970: the pinset rounds its times down to those, so a later pin
 /// would look older than an exact time.
 const PINS_LOST: &str = "pins-lost";
+
+/// The name of the empty file for a datastore in an older state.
+const PINS_OLDER: &str = "pins-older";
+
+/// Records durably that the datastore is older than the blocks.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn note_older(folder: &Path) -> io::Result<()> {
+    file::replace(&folder.join(PINS_OLDER), b"", PRIVATE)
+}
 
 /// Records the loss durably. An earlier time stays: pins from between two losses do not show that the pinset is back.
 ///
@@ -28,11 +42,19 @@ pub fn note(folder: &Path) -> io::Result<()> {
     std::fs::File::open(folder)?.sync_all()
 }
 
-/// Removes the note in this folder, if there is one, once the pinset is back.
+/// Removes the note of a loss in this folder, if there is one, once the pinset is back.
 ///
 /// # Errors
-/// Until then.
+/// Until then, and while the datastore is noted as older.
 pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), ConnectorError> {
+    let older = folder.join(PINS_OLDER);
+    if on_file(&older, Path::try_exists).await? {
+        return Err(ConnectorError::Forbidden(format!(
+            "the datastore was in an older state than the blocks, so pins can be missing, and no garbage is collected: pin \
+             what the pinset lacks, and then delete {}",
+            older.display()
+        )));
+    }
     let path = folder.join(PINS_LOST);
     let Some(lost_at) = time(folder).await? else { return Ok(()) };
     let is_back = match gc_roots {
@@ -48,7 +70,7 @@ pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), 
         )));
     }
     tracing::info!("the pinset is back: garbage can be collected again");
-    on_file(&path, remove).await.map(drop)
+    on_file(&path, remove).await
 }
 
 /// The time of the loss, if it is noted. Call this regularly: it notices a clock that was set back to before that time.
@@ -59,10 +81,7 @@ pub async fn time(folder: &Path) -> Result<Option<Timestamp>, ConnectorError> {
     on_file(&folder.join(PINS_LOST), read).await
 }
 
-async fn on_file(
-    path: &Path,
-    work: fn(&Path) -> io::Result<Option<Timestamp>>,
-) -> Result<Option<Timestamp>, ConnectorError> {
+async fn on_file<T: Send + 'static>(path: &Path, work: fn(&Path) -> io::Result<T>) -> Result<T, ConnectorError> {
     let file = path.to_owned();
     let done = SharedBlocking::default().run(move || work(&file)).await;
     let done = done.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into()));
@@ -86,10 +105,10 @@ fn read(path: &Path) -> io::Result<Option<Timestamp>> {
 }
 
 /// Another collection, or the operator, can have removed the note meanwhile.
-fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
+fn remove(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(None),
+        _ => Ok(()),
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool
     if found.as_ref().map_or(Ok(false), |found| found.is_ahead(index))?
         && let Some(folder) = &disks.node_folder
     {
-        crate::lost::note_older(folder).map_err(|error| BlockError::io(folder, &error))?;
+        cluster_component::pins_lost::note_older(folder).map_err(|error| BlockError::io(folder, &error))?;
     }
     *disk.generation.lock() = found.filter(|_| !is_older);
     Ok(is_older)
