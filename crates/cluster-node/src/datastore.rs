@@ -3,6 +3,7 @@
 
 use crate::config::Configuration;
 use crate::folder::Folder;
+use crate::generation::Generation;
 use crate::mounts;
 use crate::state::forget_statuses;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
@@ -50,7 +51,9 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
         store.emptied().iter().try_for_each(|table| begin_rebuild(&store, *table))?;
         store.confirm_emptied()?;
     }
-    Ok(Arc::new(store))
+    let store = Arc::new(store);
+    Generation::of(configuration, folder, Arc::clone(&store) as _).as_ref().map_or(Ok(()), Generation::check)?;
+    Ok(store)
 }
 
 /// Removes what depends on a table that has lost its rows, so that its component builds all of it again.

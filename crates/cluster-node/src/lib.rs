@@ -22,6 +22,7 @@ pub mod datastore;
 pub mod edit;
 pub mod folder;
 pub mod free_ports;
+mod generation;
 #[cfg(all(target_os = "linux", target_env = "gnu", not(feature = "jemalloc")))]
 mod glibc;
 pub mod identity;

@@ -4,6 +4,7 @@
 use crate::config::Configuration;
 use crate::datastore::Store;
 use crate::folder::Folder;
+use crate::generation::Generation;
 use crate::identity::Identity;
 use crate::state::{forget_statuses, note_left};
 use crate::wiring::{self, Base, Wired};
@@ -28,6 +29,7 @@ pub struct Node {
     rpc: Rpc,
     host: Arc<Host>,
     store: Arc<Store>,
+    generation: Option<Generation>,
     /// The tasks of the APIs. They end before all others.
     api_tasks: TaskScope,
     /// The tasks of everything else.
@@ -84,6 +86,7 @@ impl Node {
                 identity,
                 rpc: base.rpc,
                 host: base.host,
+                generation: Generation::of(&configuration, &folder, Arc::clone(&base.engine) as _),
                 store: base.engine,
                 api_tasks,
                 tasks: base.tasks,
@@ -95,6 +98,10 @@ impl Node {
             if let Err(error) = node.start_parts().await {
                 node.stop().await;
                 return Err(error);
+            }
+            if let Some(generation) = node.generation.clone() {
+                let advancing = generation.keep_advancing(node.wired.consensus.state(), Arc::clone(&base.clock));
+                node.tasks.spawn_until_stopped("datastore-generation", advancing);
             }
             let resting = keep_resting(Arc::clone(&node.store), base.clock);
             node.tasks.spawn_until_stopped("datastore-rest", resting);
@@ -243,6 +250,7 @@ impl Node {
     pub async fn stop(self) {
         let was_removed = *self.wired.cluster.removal().borrow();
         self.halt().await;
+        self.generation.iter().for_each(|generation| generation.advance(&*self.wired.consensus.state()));
         let is_out = *self.wired.cluster.removal().borrow();
         if self.uses_raft && is_out {
             match self.clean().await {

@@ -134,6 +134,29 @@ fn proc_a_peer_with_kubo_that_has_lost_its_datastore_is_not_ok_and_collects_noth
 }
 
 #[test]
+fn proc_a_peer_with_kubo_whose_datastore_is_older_is_not_ok_and_collects_nothing() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, mut peer) = peer_of(&kubo, "720h");
+    let [datastore, older] = ["fjall", "snapshot"].map(|name| place.path().join(name));
+    pin(&peer, &kubo, &[], b"in the snapshot");
+    peer.stop();
+    assert!(std::process::Command::new("cp").arg("-a").args([&datastore, &older]).status().expect("cp runs").success());
+    let mut peer = place.start();
+    pin(&peer, &kubo, &[], b"after it");
+    assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 0);
+    peer.stop();
+    fs::remove_dir_all(&datastore).and_then(|()| fs::rename(&older, &datastore)).expect("replaced");
+
+    let mut peer = place.start();
+
+    until(&peer, &["health"], |health| health.starts_with("degraded") && health.contains("pins-older"));
+    assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 1);
+    fs::remove_file(place.path().join("pins-older")).expect("removed");
+    peer.stop();
+    assert_eq!(place.start().ctl(&["ipfs", "gc"]).code, 0);
+}
+
+#[test]
 fn proc_a_kubo_that_has_its_pins_without_their_blocks_is_noticed_after_a_start() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (place, mut peer) = peer_of(&kubo, "720h");

@@ -1,0 +1,88 @@
+//! Recognizes a datastore in an older state, such as a snapshot, at a peer with an IPFS daemon. The embedded node does that by its
+//! blocks.
+//!
+//! A number grows after the pinset has changed. It is durable in the datastore first, and then in a file of the peer's folder. So
+//! only a datastore that has lost changes is behind that file.
+
+use crate::choice::ConnectorChoice;
+use crate::config::Configuration;
+use crate::folder::Folder;
+use cluster_component::component::StateRead;
+use cluster_component::errors::StateError;
+use cluster_component::pins_lost;
+use cluster_component::ports::{Clock, sleep};
+use cluster_component::tasks::blocking;
+use cluster_types::PinsetDigest;
+use cluster_types::store::{Datastore, StoreError, StoredValue, Table};
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The file with the number, as text.
+const FILE: &str = "datastore.generation";
+
+/// The number, and the pinset that has got it.
+const ROW: StoredValue<(u64, PinsetDigest)> = StoredValue::new(Table::Peer, b"generation");
+
+/// A datastore that is older by less than this goes unnoticed.
+const ADVANCED_EVERY: Duration = Duration::from_secs(10);
+
+/// The generation of a peer's datastore.
+#[derive(Clone)]
+pub(crate) struct Generation {
+    folder: Folder,
+    store: Arc<dyn Datastore>,
+}
+
+impl Generation {
+    /// `None` with an embedded node, and for a follower, which gets all its pins from others.
+    pub(crate) fn of(configuration: &Configuration, folder: &Folder, store: Arc<dyn Datastore>) -> Option<Self> {
+        let has_daemon = matches!(configuration.connector, ConnectorChoice::IpfsHttp(_));
+        (has_daemon && !configuration.cluster.follower_mode).then(|| Self { folder: folder.clone(), store })
+    }
+
+    /// Notes it if the datastore is in an older state. Call this before that is changed.
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
+        let latest = self.latest()?;
+        let Some((_, digest)) = ROW.get(&*self.store)?.filter(|(own, _)| *own < latest) else { return Ok(()) };
+        pins_lost::note_older(self.folder.path())
+            .map_err(|error| StoreError::Io(format!("cannot note that the datastore is in an older state: {error}")))?;
+        ROW.set(&*self.store, Some(&(latest, digest)))
+    }
+
+    pub(crate) async fn keep_advancing(self, state: Arc<dyn StateRead>, clock: Arc<dyn Clock>) {
+        loop {
+            self.advance(&*state);
+            sleep(&*clock, ADVANCED_EVERY).await;
+        }
+    }
+
+    /// A peer must run on a full disk, so a failure is only logged.
+    pub(crate) fn advance(&self, state: &dyn StateRead) {
+        if let Err(error) = blocking(|| self.record(state)) {
+            tracing::debug!(%error, "cannot record the state of the datastore");
+        }
+    }
+
+    fn record(&self, state: &dyn StateRead) -> Result<(), StateError> {
+        let digest = state.digest()?;
+        let number = match ROW.get(&*self.store)? {
+            Some((_, recorded)) if recorded == digest => return Ok(()),
+            Some((number, _)) => number.saturating_add(1),
+            // An empty datastore has nothing that the one before it lacks.
+            None => self.latest()?.saturating_add(u64::from(!state.is_empty()?)),
+        };
+        ROW.set(&*self.store, Some(&(number, digest)))?;
+        let written = self.folder.write_private(&self.folder.path().join(FILE), &format!("{number}\n"));
+        Ok(written.map_err(|error| StoreError::Io(error.to_string()))?)
+    }
+
+    fn latest(&self) -> Result<u64, StoreError> {
+        let path = self.folder.path().join(FILE);
+        match std::fs::read(&path) {
+            Ok(text) => Ok(String::from_utf8_lossy(&text).trim().parse().unwrap_or(0)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(StoreError::Io(format!("cannot read {}: {error}", path.display()))),
+        }
+    }
+}
