@@ -235,6 +235,7 @@ mod tests {
             (remote, "", CopyState::Elsewhere),
             (failed, "the copy is damaged: 1 block is corrupt", CopyState::Damaged(Reason::Other)),
             (failed, "the copy is damaged, and the repair failed: no space left", CopyState::Damaged(Reason::Full)),
+            (failed, "the copy is damaged: it cannot read its block", CopyState::Damaged(Reason::Unreadable)),
             (failed, "kept for now", CopyState::Failed(Reason::Other)),
             (TrackerStatus::UNDEFINED, "", CopyState::Unknown(Reason::Other)),
         ] {
