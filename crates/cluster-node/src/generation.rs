@@ -73,6 +73,7 @@ impl Generation {
             None => self.latest()?.saturating_add(u64::from(!state.is_empty()?)),
         };
         ROW.set(&*self.store, Some(&(number, digest)))?;
+        self.store.sync()?;
         let written = self.folder.write_private(&self.folder.path().join(FILE), &format!("{number}\n"));
         Ok(written.map_err(|error| StoreError::Io(error.to_string()))?)
     }
