@@ -17,8 +17,6 @@
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
 //! follow/HASH/made/VERSION/start the same for a version that a client has asked for
-//! follow/HASH/dropped/VERSION    a client has removed this version before it had got the terms of the name. If a client had
-//!                                changed its own, the record has those that it would get
 //! follow/HASH/imported/CID       an import has brought this version
 //! ```
 //!
@@ -256,28 +254,12 @@ impl Following {
         self.outdated(version, terms).next().is_some()
     }
 
-    /// The edit with which a client removes this version, before it is [forgotten](Self::forget). Another peer can be giving
-    /// it the terms at this moment, which brings it back. The record stays, because that peer can be away for any time.
-    #[must_use]
-    pub fn drop_late(&self, path: &str, (pin, entry): &(Pin, Followed)) -> Option<Edit> {
-        let version = Version::of(pin, entry);
-        let terms = self.terms().filter(|terms| self.has_other_terms(version, *terms))?;
-        let changed = Terms::remembered(pin, path).map(|_| Terms::of(pin, entry).and(terms));
-        Some(Edit::Record(self.drop_of(version), Some(changed.map_or(vec![1], |own| own.text().into()))))
-    }
-
-    /// Whether only a peer has kept this version alive: it has made it before it knew of a stop, or rewritten it before it knew
-    /// of its removal. The change of a client wins against a removal that has not seen it.
-    #[must_use]
-    pub fn has_ended(&self, path: &str, (pin, entry): &(Pin, Followed)) -> bool {
-        let version = Version::of(pin, entry);
-        // One that an import has brought back has no record of its own.
-        let dropped = self.records.get(&self.drop_of(version)).filter(|_| self.is_own(version));
-        if Terms::remembered(pin, path).is_none() {
-            return dropped.is_some() || self.is_stopped() && self.was_made(version);
+    /// Gives the request of a version the terms of the name, if it has missed them.
+    pub fn raise_if_late(&self, path: &str, request: &mut Pin) {
+        let Some((terms, entry)) = self.terms().zip(Followed::of(&request.options, path)) else { return };
+        if !self.is_stopped() && self.has_other_terms(Version::of(request, &entry), terms) {
+            terms.raise(request, path);
         }
-        let seen = dropped.and_then(|record| Terms::parse(record)).zip(self.terms());
-        seen.is_some_and(|(seen, terms)| seen.and(terms) == Terms::of(pin, entry).and(terms))
     }
 
     /// The edits with which these versions get the terms. What a client changes in them later stays.
@@ -415,10 +397,6 @@ impl Following {
             let given = self.records.get(key).and_then(|record| record.strip_prefix(&maker[..]));
             given.and_then(Terms::parse).is_some_and(|given| given != terms)
         })
-    }
-
-    fn drop_of(&self, version: Version) -> String {
-        self.key_of(version).replacen("/made/", "/dropped/", 1)
     }
 
     fn import_of(&self, cid: Cid) -> String {

@@ -41,19 +41,6 @@ pub fn copy(version: &mut Pin, from: &Pin) {
     version.options.name = labels.name;
 }
 
-/// Gives a version the labels that a client has set in a concurrent request for it, unless it has its own. A peer can have
-/// written it with those of the name.
-pub(crate) fn keep_own(version: &mut Pin, other: &Pin) {
-    let has_own = |pin: &Pin| Followed::all(&pin.options).any(|(path, _)| !are_same(pin, &given_to(pin, path)));
-    let identity = |(path, entry): (&str, Followed)| (path.to_owned(), entry.version, entry.by);
-    let is_same = Followed::all(&version.options).map(identity).eq(Followed::all(&other.options).map(identity));
-    if is_same && has_own(other) && !has_own(version) {
-        let before = version.clone();
-        copy(version, other);
-        remember(version, &before);
-    }
-}
-
 /// What is recorded of a version that a client has asked for: the labels of the name, and its entry.
 #[must_use]
 pub fn of_start(version: &Pin, path: &str, entry: Followed) -> Pin {

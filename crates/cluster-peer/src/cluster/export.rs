@@ -1,8 +1,8 @@
 //! Lists the pinset of one moment, for exports and backups. A list that reads page by page can miss both versions of a
 //! pin that is replaced meanwhile. So this copies a snapshot to a temporary file, and no slow client holds the datastore.
 
-use super::MainCluster;
 use super::tenant::only_of;
+use super::{MainCluster, as_exported};
 use cluster_component::component::StateRead;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
@@ -43,6 +43,8 @@ impl MainCluster {
     /// With a tenant, only their requests.
     pub(super) fn export_entries(self: Arc<Self>, tenant: Option<Owner>) -> Entries {
         let is_for_tenant = tenant.is_some();
+        let state = Arc::clone(&self.state);
+        let exported = move |page: Vec<_>| page.into_iter().map(|entry| as_exported(&*state, entry)).collect();
         let list = async move {
             self.check_first_pinset()?;
             match blocking(|| Snapshot::of(&*self.state, tenant.as_ref())) {
@@ -56,7 +58,8 @@ impl MainCluster {
             ClusterError::State(StateError::Damaged { .. }) if is_for_tenant => failure(DAMAGED.into()),
             error => error,
         };
-        stream::once(list).try_flatten().map_err(without_cid).try_filter(|page| ready(!page.is_empty())).boxed()
+        let pages = stream::once(list).try_flatten().map_err(without_cid);
+        pages.try_filter(|page| ready(!page.is_empty())).map_ok(exported).boxed()
     }
 
     /// Reads page by page.

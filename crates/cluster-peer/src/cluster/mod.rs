@@ -53,6 +53,7 @@ mod verify;
 
 pub use config::ClusterConfig;
 pub use early_uploads::{is_upload, keep_root, release_roots};
+pub use follow::as_exported;
 
 use crate::census::Census;
 use crate::drain::OwnDrain;

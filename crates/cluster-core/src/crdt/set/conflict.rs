@@ -9,7 +9,7 @@ use super::step::Changes;
 use super::{Addition, Row, Space, Step, value_of};
 use crate::crdt::bridge::stamp::{is_element, is_unstamped_element};
 use crate::crdt::draft::page;
-use crate::pinset::{follow, labels};
+use crate::pinset::follow;
 use bytes::Bytes;
 use cluster_types::follow::{Followed, KEY_PREFIX};
 use cluster_types::pin_proto::count_allocations;
@@ -225,7 +225,6 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
     let has_names = |other: &&Pin| Followed::all(&other.options).eq(Followed::all(&combined.options));
     combined.timestamp = pins.iter().find(has_names).unwrap_or(&combined).timestamp;
     pins.iter().for_each(|other| follow::keep_younger(&mut combined, other));
-    pins.iter().for_each(|other| labels::keep_own(&mut combined, other));
     (combined != pin).then(|| (highest.height, marked(&combined, kind)))
 }
 

@@ -1,27 +1,45 @@
 //! Versions that peers have made before they knew of a change of their name: its terms, its labels, or its stop.
 //!
-//! With crdt, a rewrite wins against a removal that it has not seen. Labels can wait until all members have the same requests.
-//! Terms wait only for a majority, because exports and backups need them. A removal that this misses has a record, and is repeated.
+//! With crdt, a rewrite wins against a removal, and can win against other labels. No client has asked for it at this time, so
+//! it waits until all members say that they have the same requests. Meanwhile the version does not expire, and is exported with
+//! the terms of its name.
 
 use super::name::Name;
 use crate::cluster::MainCluster;
 use crate::pinlog::Change;
+use cluster_component::component::{Leadership, StateRead};
 use cluster_component::errors::ClusterError;
-use cluster_core::pinset::following::Version;
+use cluster_component::tasks::blocking;
+use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
-use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, Timestamp};
+use cluster_types::follow::{Followed, KEY_PREFIX};
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, StateEntry, Timestamp};
 
-const AWAITS_LIFE: &str =
-    "an expired version stays until most members have it, and then gets the longer life of its name";
+const AWAITS_LIFE: &str = "an expired version stays, because its name lives longer, and is renewed when all members answer: start \
+                           those that are down, or remove them with `ipfs-cluster-ctl peers rm`";
+
+/// An entry as it is exported. An export has no records, so a late version gets the terms of its name there.
+pub fn as_exported(state: &dyn StateRead, mut entry: StateEntry) -> StateEntry {
+    let StateEntry::Requests(requests) = &mut entry else { return entry };
+    for (owner, request) in &mut requests.by_owner {
+        let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX) else { continue };
+        // An export also saves the pins of a damaged datastore.
+        match blocking(|| state.records(&Following::prefix(path))) {
+            Ok(records) => Following::new(path, records).raise_if_late(path, request),
+            Err(error) => {
+                tracing::warn!(%error, path, "cannot read the options of a name: exporting those of its version")
+            }
+        }
+    }
+    entry
+}
 
 impl MainCluster {
     /// Gives the late versions the terms of their name.
     pub(super) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let late = with_other_terms(&mut self.read_name(path)?).into_iter().flat_map(|(_, late)| late);
-        // Lookups go on without a majority.
-        let agreed = self.planner.confirmed(&Vec::from_iter(late.map(|version| version.cid))).await.unwrap_or_default();
+        let agreed = self.rewritable(late.map(|version| version.cid).collect()).await?;
         let decide = async |mut name: Name, []: [Requests; 0]| {
             let Some((terms, mut late)) = with_other_terms(&mut name) else { return Ok(Change::none(Some(()))) };
             late.retain(|version| agreed.contains(&version.cid));
@@ -54,10 +72,7 @@ impl MainCluster {
     /// Gives the late versions the labels of their name.
     pub(super) async fn relabel_late(&self, path: &str) -> Result<(), ClusterError> {
         let late = Vec::from_iter(relabelled(&self.read_name(path)?).into_iter().map(|pin| pin.cid));
-        if late.is_empty() {
-            return Ok(());
-        }
-        for cid in self.planner.unanimous(&late).await? {
+        for cid in self.rewritable(late).await? {
             let decide = async |mut name: Name, [before]: [Requests; 1]| {
                 if let Some(pin) = relabelled(&name).into_iter().find(|pin| pin.cid == cid) {
                     name.change
@@ -70,18 +85,23 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Removes the versions that [have ended](cluster_core::pinset::following::Following::has_ended). Returns whether the name
-    /// has others.
+    /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
     pub(super) async fn remove_late(&self, seen: &Name) -> Result<bool, ClusterError> {
-        let ended = seen.versions.iter().filter(|version| seen.following.has_ended(&seen.path, version));
-        let mut late = Vec::from_iter(ended.map(|(pin, entry)| Version::of(pin, entry)));
-        let has_others = late.len() < seen.versions.len();
-        if !late.is_empty() {
-            let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
-            late.retain(|version| confirmed.contains(&version.cid));
-            self.remove_unless_changed(seen, &late).await?;
+        // The change of a client wins against a removal that has not seen it.
+        let is_unchanged = |cid| seen.version(cid).is_some_and(|(pin, _)| Terms::remembered(pin, &seen.path).is_none());
+        let is_late = |version: &Version| seen.following.was_made(*version) && is_unchanged(version.cid);
+        let (mut late, others): (Vec<Version>, _) = seen.identities().into_iter().partition(is_late);
+        let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
+        late.retain(|version| confirmed.contains(&version.cid));
+        self.remove_unless_changed(seen, &late).await.map(|()| !others.is_empty())
+    }
+
+    /// Raft refuses a rewrite that has missed a change.
+    async fn rewritable(&self, cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
+        if cids.is_empty() || self.parts.consensus.leadership() != Leadership::EveryPeer {
+            return Ok(cids);
         }
-        Ok(has_others)
+        self.planner.unanimous(&cids).await
     }
 }
 

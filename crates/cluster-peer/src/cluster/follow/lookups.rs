@@ -58,29 +58,20 @@ impl MainCluster {
         if self.parts.consensus.is_catching_up() {
             return Ok(());
         }
-        // Lookups go on without a majority.
-        let has_others = self.remove_late(&name).await;
         if name.following.is_stopped() {
-            return if has_others? && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
+            let has_others = self.remove_late(&name).await?;
+            return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
         }
-        let latest = Version::of(pin, latest);
-        if !is_left_to_other {
-            self.look_up(&name, latest).await?;
-        } else if !name.following.is_own(latest) {
+        if is_left_to_other {
             // A peer that writes no records does not give the terms of a start to the earlier versions either.
-            self.raise_late(path).await?;
+            return if name.following.is_own(Version::of(pin, latest)) { Ok(()) } else { self.raise_late(path).await };
         }
-        has_others.map(drop)
-    }
-
-    async fn look_up(&self, name: &Name, latest: Version) -> Result<(), ClusterError> {
-        let path = &name.path;
         let resolved = self.parts.connector.resolve(path).await;
         self.raise_late(path).await?;
         if let Ok(cid) = resolved
             && !follow::is_latest(cid, &name.versions, self.parts.clock.now().wall)
         {
-            self.pin_version(path, cid, latest).await?;
+            self.pin_version(path, cid, Version::of(pin, latest)).await?;
         }
         self.relabel_late(path).await?;
         self.remove_superseded(path, resolved?).await

@@ -7,6 +7,7 @@ mod name;
 mod restoring;
 mod retention;
 
+pub use late::as_exported;
 pub(super) use restoring::{Restoring, Source};
 
 use super::MainCluster;
@@ -96,10 +97,6 @@ impl MainCluster {
             self.followed.note(&pin);
             let mut name = self.read_name(path)?;
             name.adopt_terms();
-            // An expiry must lose against a renewal.
-            if !pin.is_expired(self.parts.clock.now().wall) {
-                name.record(Vec::from_iter(name.following.drop_late(path, &(pin.clone(), entry))));
-            }
             name.record(name.following.forget_entry(Version::of(&pin, &entry)));
             if if_last == IfLast::End && name.versions.len() == 1 {
                 Box::pin(self.find_versions()).await?;
@@ -139,7 +136,6 @@ impl MainCluster {
             let Some((latest, _)) = name.versions.first().cloned() else { return Ok(Change::none(None)) };
             let all = name.identities();
             name.adopt_terms();
-            name.record(name.versions.iter().filter_map(|version| name.following.drop_late(path, version)).collect());
             name.record(name.following.stop(&all));
             self.remove_versions(&mut name, &all).await?;
             Ok(name.decided(Some(latest)))

@@ -245,6 +245,14 @@ impl Peer {
         self.consensus().state().requests_page(None, 10_000).expect("the disk works")
     }
 
+    /// The pins that `state export` lists.
+    pub(super) fn exported_pins(&self) -> impl Iterator<Item = cluster_types::Pin> {
+        let state = self.consensus().state();
+        self.export()
+            .into_iter()
+            .filter_map(move |all| cluster_peer::cluster::as_exported(&*state, all.into()).into_pin())
+    }
+
     /// Replaces the pinset of a crdt peer that is stopped, as `state import` does.
     pub(super) fn import(&self, export: &[Requests], earlier: &[Requests], ground: &Ground<'_>) {
         let mut earlier = earlier.iter().filter_map(Requests::pin);

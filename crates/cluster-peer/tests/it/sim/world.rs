@@ -275,6 +275,15 @@ impl World {
         }
     }
 
+    /// While a crdt member is lost, a version that has missed a start has its options only in exports.
+    fn check_name(&self, pins: &BTreeMap<Cid, Pin>) -> Result<(), String> {
+        let rules = self.rules();
+        match self.peers.iter().find(|peer| peer.is_up()).filter(|_| rules.kind == Kind::Crdt && rules.lost.is_some()) {
+            Some(peer) => self.name.check(rules, &peer.exported_pins().map(|pin| (pin.cid, pin)).collect()),
+            None => self.name.check(rules, pins),
+        }
+    }
+
     /// Imports an earlier export at one peer. The cluster then has its requests in addition to those that it had.
     fn import(&mut self) -> Result<(), String> {
         let Some(export) = self.export.take().filter(|_| self.lost != Some(0)) else { return Ok(()) };
@@ -323,14 +332,14 @@ impl World {
                 self.start(number);
             }
         }
-        self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
+        self.wait_until(Self::check_name)?;
         self.check_calls().map_err(|what| self.with_history(&what))?;
         if self.name.was_called() {
             // Until the log was in sync, a lookup can have waited there with an outdated answer.
-            self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
+            self.wait_until(Self::check_name)?;
             let pins = self.view().peers.into_values().next().expect("at most one is lost").pins;
             self.name.point_to_last(self.rules(), &self.peers, &pins);
-            self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
+            self.wait_until(Self::check_name)?;
         }
         if self.embeds && self.lost.is_none() {
             (0..self.peers.len()).for_each(|number| self.collect_garbage(number));

@@ -1,4 +1,4 @@
-//! The majority gives versions the terms of their name, while a client changes them at a member that is cut off.
+//! Versions have missed the terms of their name, and a client changes them at a member that is cut off.
 
 use super::*;
 
@@ -32,15 +32,17 @@ fn set_at_third(cluster: &Cluster, edit: impl FnOnce(&mut PinChange)) {
     cluster.run(5);
 }
 
-fn renew_and_heal(cluster: &Cluster) {
+fn wait_and_heal(cluster: &Cluster) {
     cluster.run(2_400);
-    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
+    let exported = cluster.ask(0, |c| c.export().try_concat()).expect("exported");
+    let expiries = exported.into_iter().filter_map(|entry| Some(entry.into_pin()?.options.expire_at));
+    assert_eq!(Vec::from_iter(expiries), [Timestamp::ZERO; 3]);
     cluster.net.heal();
     cluster.run(1_200);
 }
 
 #[test]
-fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends() {
+fn late_versions_neither_expire_nor_come_back_while_a_member_can_have_removed_one() {
     for was_changed in [false, true] {
         let cluster = with_late_versions();
         if was_changed {
@@ -50,7 +52,7 @@ fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends(
 
         let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
         assert!(!removed.options.expire_at.is_zero(), "it is still late");
-        renew_and_heal(&cluster);
+        wait_and_heal(&cluster);
 
         assert_eq!(pinned(&cluster), [1, 3], "was changed: {was_changed}");
         assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);
@@ -60,10 +62,11 @@ fn a_majority_renews_late_versions_and_one_that_another_member_has_removed_ends(
 #[test]
 fn the_renewal_of_a_late_version_keeps_the_name_that_a_client_gives_it_meanwhile() {
     let cluster = with_late_versions();
+    set_at_third(&cluster, |change| change.name = Some("candidate".into()));
     cut_off_third(&cluster);
 
     set_at_third(&cluster, |change| change.name = Some("a".into()));
-    renew_and_heal(&cluster);
+    wait_and_heal(&cluster);
 
     let options = cluster.stored(0, 2).expect("pinned").options;
     assert_eq!((&*options.name, options.expire_at), ("a", Timestamp::ZERO));
