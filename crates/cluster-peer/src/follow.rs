@@ -6,7 +6,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::tasks::lock_blocking;
 use cluster_core::pinset::follow;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Pin, Requests};
+use cluster_types::{Cid, Owner, Pin, Requests};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub(crate) struct FollowedNames {
 
 #[derive(Debug, Default)]
 struct Name {
-    /// The CIDs that were seen as its versions. Some may not be any more.
+    /// The CIDs that were seen as its versions, or with a copy of their entry. Some may not be any more.
     cids: BTreeSet<Cid>,
     /// Why this peer could not follow it the last time.
     error: Option<String>,
@@ -61,7 +61,7 @@ impl FollowedNames {
 
     /// Remembers the names of which a pin is a version.
     pub(crate) fn note(&self, pin: &Pin) {
-        for (path, _) in Followed::all(&pin.options) {
+        for path in Followed::all(&pin.options).map(|(path, _)| path).chain(follow::copied_names(pin)) {
             lock_blocking(&self.names).entry(path.to_owned()).or_default().cids.insert(pin.cid);
         }
     }
@@ -70,7 +70,7 @@ impl FollowedNames {
         lock_blocking(&self.names).keys().cloned().collect()
     }
 
-    /// Records how the last attempt to follow a name has ended.
+    /// Records how the last attempt to follow a name has ended, unless no pin has its entry or a copy of that.
     pub(crate) fn set_error(&self, path: &str, error: Option<String>) {
         if let Some(name) = lock_blocking(&self.names).get_mut(path) {
             if let (Some(error), None) = (&error, &name.error) {
@@ -90,12 +90,15 @@ impl FollowedNames {
         let name = names.entry(path.to_owned()).or_default();
         name.cids.extend(further);
         let mut versions = BTreeMap::new();
+        let mut copies = Vec::new();
         for cid in &name.cids {
             let requests = self.state.requests(cid)?;
+            let is_copy = |shared| follow::copied_names(shared).any(|other| other == path);
+            copies.extend(requests.by_owner.get(&Owner::SHARED).is_some_and(is_copy).then_some(*cid));
             versions.extend(follow::names(&requests).contains(path).then_some((*cid, requests)));
         }
-        name.cids = versions.keys().copied().collect();
-        if versions.is_empty() {
+        name.cids = versions.keys().copied().chain(copies).collect();
+        if name.cids.is_empty() {
             names.remove(path);
         }
         Ok(versions)

@@ -15,6 +15,9 @@ const UNFETCHED_MAX: usize = 3;
 /// How long a resolver can keep an answer. Few names ask for more.
 const CACHED_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Begins the key of an entry that the reference has written, and that makes no version. The path follows.
+const COPY_PREFIX: &str = "follow-copy:";
+
 /// How much of a version the peers hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Copies {
@@ -221,6 +224,22 @@ pub(crate) fn keep_younger(version: &mut Pin, other: &Pin) {
 #[must_use]
 pub fn is_start(pin: &Pin) -> bool {
     pin.options.pin_update.is_none() && Followed::all(&pin.options).all(|(_, entry)| entry.by.is_none())
+}
+
+/// An ordinary pin that still shows the entries which it has copied. They can also be all that an import has left of a name.
+#[must_use]
+pub fn as_copy(mut pin: Pin) -> Pin {
+    let metadata = pin.options.metadata.get_or_insert_default();
+    let renamed = |(key, entry): (&String, &String)| {
+        Some((format!("{COPY_PREFIX}{}", key.strip_prefix(KEY_PREFIX)?), entry.clone()))
+    };
+    metadata.extend(Vec::from_iter(metadata.iter().filter_map(renamed)));
+    unfollowed(pin)
+}
+
+/// The names whose entries a pin has [copied](as_copy).
+pub fn copied_names(pin: &Pin) -> impl Iterator<Item = &str> {
+    pin.options.metadata.iter().flatten().filter_map(|(key, _)| key.strip_prefix(COPY_PREFIX))
 }
 
 /// A pin without its metadata about followed names.

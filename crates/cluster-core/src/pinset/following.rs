@@ -114,6 +114,12 @@ impl Following {
         self.starts().next().is_none() && ["off", "ended"].iter().all(|name| self.below(name).next().is_none())
     }
 
+    /// Whether the name has no records.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// Whether a client has stopped the name.
     #[must_use]
     pub fn is_stopped(&self) -> bool {

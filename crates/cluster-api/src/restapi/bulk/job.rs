@@ -112,7 +112,9 @@ impl Job {
             }
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
             None if self.purpose == Purpose::Extend => {
-                let timestamp = if pin.timestamp.is_zero() { self.defaults.now } else { pin.timestamp };
+                // With a time, a pin that has copied the metadata of a version would be one.
+                let has_entry = Followed::all(&pin.options).any(|(_, entry)| entry.by.is_some());
+                let timestamp = if pin.timestamp.is_zero() && !has_entry { self.defaults.now } else { pin.timestamp };
                 let requests = Requests::shared(Pin { timestamp, ..pin.clone() });
                 Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await
             }

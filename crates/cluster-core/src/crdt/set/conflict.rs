@@ -54,10 +54,15 @@ impl Addition {
 
     /// The request that it stands for. The reference makes no versions of names, but it and its clients copy metadata from
     /// other pins. With that, the pin of a client would end with the versions.
-    fn meant_request(&self, cid: Cid) -> Option<Pin> {
-        let pin = Pin::from_proto(&self.value, Some(cid)).ok()?;
-        let is_copy = self.can_have_copied_entry() && !follow::is_start(&pin);
-        Some(if is_copy { follow::unfollowed(pin) } else { pin })
+    fn meant_request(&self, cid: Cid, all: &[&Self]) -> Option<Pin> {
+        let read = |addition: &Self| Pin::from_proto(&addition.value, Some(cid)).ok();
+        let pin = read(self)?;
+        // It also writes a version again to move it.
+        let mut originals = all.iter().filter(|other| !other.can_have_copied_entry()).filter_map(|other| read(other));
+        let is_copy = self.can_have_copied_entry()
+            && !follow::is_start(&pin)
+            && !originals.any(|other| Followed::all(&other.options).eq(Followed::all(&pin.options)));
+        Some(if is_copy { follow::as_copy(pin) } else { pin })
     }
 
     /// Its value, without the mark of a combination.
@@ -187,6 +192,7 @@ impl Step<'_> {
 /// The height and the value of the addition that combines these versions, as the requests of several owners combine.
 /// `None` if the highest one says the same.
 fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u64, Bytes)> {
+    let all = versions.clone();
     versions.sort_by_key(|version| Reverse((version.height, &version.value)));
     // The reference does not remove the versions that it replaces: all below one of its elements count as replaced.
     versions.truncate(versions.iter().position(|version| is_element(version)).map_or(usize::MAX, |at| at + 1));
@@ -200,7 +206,7 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u6
         return None;
     }
     let pin = Pin::from_proto(&highest.value, Some(cid)).ok()?;
-    let mut pins = Vec::from_iter(versions.iter().filter_map(|version| version.meant_request(cid)));
+    let mut pins = Vec::from_iter(versions.iter().filter_map(|version| version.meant_request(cid, &all)));
     // A direct pin would keep one block in place of all shards.
     if let Some(at) = pins.iter().position(|root| root.kind == PinType::Meta)
         && pins[..at].iter().all(|higher| higher.max_depth != -1)
@@ -278,11 +284,24 @@ mod tests {
         };
 
         for copy in [with_entry(Some(PeerId::random()), None), with_entry(None, Some(cid(2)))] {
-            assert_eq!(settled(&copy, 7, 7), Some((7, marked(&follow::unfollowed(copy.clone()), Kind::Shared))));
+            assert_eq!(settled(&copy, 7, 7), Some((7, marked(&follow::as_copy(copy.clone()), Kind::Shared))));
             assert_eq!(settled(&copy, u64::MAX, 7), None, "early builds have made their versions in this form");
             assert_eq!(settled(&copy, 1, 1), None, "it was imported");
         }
         assert_eq!(settled(&with_entry(None, None), 7, 7), None, "a client asks to follow the name");
+    }
+
+    #[test]
+    fn an_imported_version_stays_one_when_the_reference_moves_it() {
+        let mut version = pin(1, "release");
+        Followed { by: Some(PeerId::random()), ..Followed::default() }.set(&mut version.options, PATH);
+        let [imported, moved] = [1, 7].map(|height| {
+            let dot = Dot { author: Author { high: height, low: 1 }, counter: 0 };
+            let placed = Pin { allocations: vec![PeerId::random()], ..version.clone() };
+            Addition { dot, height, owner: Some(Owner::SHARED), value: value_of(cid(1), &placed.to_proto()) }
+        });
+
+        assert_eq!(combination(cid(1), vec![&imported, &moved], Kind::Shared), None);
     }
 
     #[test]

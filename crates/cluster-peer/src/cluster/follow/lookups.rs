@@ -25,6 +25,9 @@ const NAMES_AT_ONCE: usize = 16;
 const STOPPED: &str = "following it was stopped, and it has versions again: run `ipfs-cluster-ctl pin add --follow` or \
                        `pin rm` with the name";
 
+const ONLY_COPIES: &str = "a Go peer or an early build has written its versions, so they are ordinary pins: run `ipfs-cluster-ctl \
+                           pin add --follow` with the name, or remove their metadata follow-copy:…";
+
 impl MainCluster {
     /// Starts to look the names up at regular intervals.
     pub(in crate::cluster) fn start_following(self: &Arc<Self>, tasks: &TaskScope) {
@@ -50,7 +53,9 @@ impl MainCluster {
 
     async fn follow(&self, path: &str, unable: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
         let name = self.read_name(path)?;
-        let Some((pin, latest)) = name.versions.first() else { return Ok(()) };
+        let Some((pin, latest)) = name.versions.first() else {
+            return if name.following.is_unknown() { Err(ClusterError::Invalid(ONLY_COPIES.into())) } else { Ok(()) };
+        };
         let present = self.roster.present().await?;
         // Peers can get different answers while a change spreads. So only one of them looks, as long as it can.
         let looks = |by: PeerId| by != self.parts.rpc.me() && present.contains(&by) && self.roster.is_voter(&by);

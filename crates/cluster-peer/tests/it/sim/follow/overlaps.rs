@@ -234,3 +234,21 @@ fn a_pin_with_the_metadata_of_its_version_outlasts_that() {
     assert_eq!(pinned(&cluster), [1, 2]);
     assert_eq!(Followed::of(&cluster.stored(0, 1).expect("pinned").options, PATH), None);
 }
+
+#[test]
+fn a_name_of_which_only_copied_entries_are_left_is_reported_until_it_is_followed() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    let is_reported = || {
+        cluster.run(180);
+        cluster.ask(0, |c| c.health()).expect("a report").problems.iter().any(|problem| problem.contains(PATH))
+    };
+    point(&cluster, &[0], 2);
+    let copy = cluster_core::pinset::follow::as_copy(Pin::new(cid(1), options()));
+    cluster.ask(0, |c| async move { c.pin(copy).await }).expect("pinned");
+    assert!(is_reported());
+
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options()).await }).expect("pinned");
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+
+    assert!(!is_reported() && cluster.stored(0, 1).is_some());
+}
