@@ -24,6 +24,9 @@ impl MainCluster {
         only: Option<&Owner>,
         check: Check,
     ) -> Result<Pin, ClusterError> {
+        if only.is_none() {
+            self.raise_if_version(cid).await?;
+        }
         let (after, root) = self.pin_log.change(cid, |before| self.decide_change(change, only, check, before)).await?;
         let new = after.pin().ok_or(ClusterError::NotPinned)?;
         if let Some(root) = root {

@@ -2,7 +2,7 @@
 //! result in the consensus.
 
 use super::MainCluster;
-use super::follow::{IfLast, Restoring, Source};
+use super::follow::{IfLast, Restoring, Source, with_owed_terms};
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
@@ -167,7 +167,8 @@ impl MainCluster {
             match self.pinned(&from).await {
                 Ok(combined) => {
                     let caller = Caller::current().unwrap_or_default();
-                    let own = to_update(&self.state.requests(&from)?, owner, &caller.actor.user);
+                    let requests = with_owed_terms(&*self.state, self.state.requests(&from)?);
+                    let own = to_update(&requests, owner, &caller.actor.user).or_else(|| requests.pin());
                     let source = follow::unfollowed(own.unwrap_or(combined));
                     return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid);
                 }
@@ -224,6 +225,7 @@ impl MainCluster {
             self.end_versions(&mut change, &requests, &Requests::default(), IfLast::End).await?;
             Ok(change)
         };
+        self.raise_if_version(cid).await?;
         let pin = self.pin_log.change(cid, decide).await?;
         if let Some(whole) = Whole::of(&pin) {
             Box::pin(self.finish_unpinned(whole)).await;

@@ -8,6 +8,7 @@ mod restoring;
 mod retention;
 
 pub use late::as_exported;
+pub(super) use late::with_owed_terms;
 pub(super) use restoring::{Restoring, Source};
 
 use super::MainCluster;
@@ -41,6 +42,7 @@ impl MainCluster {
         };
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
+        self.raise_for_client(&path, None).await?;
         let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
         let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;
         self.as_logged(&Owner::followed(&path), self.noted(logged)).await
@@ -132,6 +134,7 @@ impl MainCluster {
     /// Stops a name that has versions, and returns the latest.
     async fn stop(&self, path: &str) -> Result<Option<Pin>, ClusterError> {
         self.find_versions().await?;
+        self.raise_for_client(path, None).await?;
         let decide = async |mut name: Name, []: [Requests; 0]| {
             let Some((latest, _)) = name.versions.first().cloned() else { return Ok(Change::none(None)) };
             let all = name.identities();

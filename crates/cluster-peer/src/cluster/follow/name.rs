@@ -150,7 +150,12 @@ impl MainCluster {
             *bytes += request.to_proto().len();
             let request = Pin { allocations: before.allocations.clone(), ..request.clone() };
             if after.pin().as_ref().map(copies) != before.pin().as_ref().map(copies) {
-                after.allocations = self.allocate_with(&request, before, &after).await?;
+                match self.allocate_with(&request, before, &after).await {
+                    Ok(peers) => after.allocations = peers,
+                    // Only a start can be refused. A repair adds the peers that a late version lacks.
+                    Err(error) if keep.is_some() => return Err(error),
+                    Err(_) => {}
+                }
             }
             name.change.add(Change::pinning(request, requests::edits(version.cid, before, &after, &[]), ()));
         }

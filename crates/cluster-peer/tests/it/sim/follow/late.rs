@@ -22,6 +22,7 @@ fn with_late_versions() -> Cluster {
     point(&cluster, &[2], 3);
     cluster.net.heal();
     cluster.run(200);
+    assert!(!cluster.stored(2, 2).expect("pinned").options.expire_at.is_zero());
     cluster
 }
 
@@ -43,26 +44,39 @@ fn wait_and_heal(cluster: &Cluster) {
 
 #[test]
 fn late_versions_neither_expire_nor_come_back_while_a_member_can_have_removed_one() {
-    for was_changed in [false, true] {
-        let cluster = with_late_versions();
-        if was_changed {
-            set_at_third(&cluster, |change| change.replication_max = Some(2));
-        }
-        cut_off_third(&cluster);
+    let cluster = with_late_versions();
+    cut_off_third(&cluster);
 
-        let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
-        assert!(!removed.options.expire_at.is_zero(), "it is still late");
-        wait_and_heal(&cluster);
+    let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    assert_eq!(removed.options.expire_at, Timestamp::ZERO, "the trash has it with the life of its name");
+    wait_and_heal(&cluster);
 
-        assert_eq!(pinned(&cluster), [1, 3], "was changed: {was_changed}");
-        assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);
-    }
+    assert_eq!(pinned(&cluster), [1, 3]);
+    assert_eq!(cluster.stored(0, 3).expect("pinned").options.expire_at, Timestamp::ZERO);
+}
+
+#[test]
+fn clients_change_and_copy_a_late_version_as_if_it_had_the_terms_of_its_name() {
+    let cluster = with_late_versions();
+    cut_off_third(&cluster);
+    let end = cluster.expiring_in(9_000).expire_at;
+    let mut change = PinChange::default();
+    change.expire_at = Some(end);
+    let update = Pin::new(cid(5), PinOptions { pin_update: Some(cid(2)), ..PinOptions::default() });
+
+    cluster.ask(0, |c| async move { c.pin(update).await }).expect("updated");
+    cluster.ask(0, |c| async move { c.pin_set(cid(3), change).await }).expect("changed");
+    follow_at(&cluster, 4, 9, end);
+    cluster.net.heal();
+    cluster.run(1_200);
+
+    let is_lasting = |item| cluster.stored(2, item).expect("pinned").options.expire_at.is_zero();
+    assert_eq!([1, 2, 3, 4, 5].map(is_lasting), [true, true, false, false, true]);
 }
 
 #[test]
 fn the_renewal_of_a_late_version_keeps_the_name_that_a_client_gives_it_meanwhile() {
     let cluster = with_late_versions();
-    set_at_third(&cluster, |change| change.name = Some("candidate".into()));
     cut_off_third(&cluster);
 
     set_at_third(&cluster, |change| change.name = Some("a".into()));
