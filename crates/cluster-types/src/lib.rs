@@ -47,6 +47,7 @@ pub mod protobuf;
 pub mod rebalance;
 pub mod request;
 pub mod search;
+pub mod settings;
 pub mod space;
 pub mod state;
 pub mod status;

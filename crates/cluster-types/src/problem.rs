@@ -83,6 +83,8 @@ problem_kinds! {
     PinsetRemoved "pinset_removed" Degraded;
     /// A name cannot be followed.
     NameFails "name_fails" Degraded;
+    /// A member cannot apply a setting of the cluster.
+    SettingIgnored "setting_ignored" Degraded;
     /// A scrub is overdue.
     ScrubOverdue "scrub_overdue" Degraded;
     /// Backups fail, or are incomplete or overdue.

@@ -10,6 +10,7 @@ use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
 use crate::problem::Problem;
+use crate::settings::UsedValues;
 use crate::trash::{Removed, TrashQuery};
 use crate::{
     Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, Owner, PeerId, PeerInfo, PeerIpfs, Pin,
@@ -172,6 +173,7 @@ as_json! {
     PinsetReport, "pinset report";
     PinVersion, "version of a pin";
     Problem, "problem";
+    UsedValues, "settings";
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";
