@@ -183,7 +183,7 @@ fn wrong_type(root: &Map<String, Value>) -> Option<ConfigError> {
     Some(ConfigError::new("source", format!("error parsing source: expected a URL string, found {source}")))
 }
 
-fn read<C: ComponentConfig>(value: Value) -> Result<C, ConfigError> {
+pub(super) fn read<C: ComponentConfig>(value: Value) -> Result<C, ConfigError> {
     C::deserialize(&value).map_err(|error| {
         let key = culprit::<C>(&value, &error.to_string()).map(|path| format!("{}.{path}", C::KEY));
         let key = key.unwrap_or_else(|| C::KEY.to_owned());

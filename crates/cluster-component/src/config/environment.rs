@@ -157,7 +157,7 @@ pub(super) fn apply(
             }
             _ => {
                 if let Some(text) = environment.0.get(&name).filter(|text| !says_nothing(text, default)) {
-                    *value = parse(&name, key, text, value)?;
+                    *value = parse(&format!("the variable {name}"), key, text, value)?;
                     applied = true;
                 }
             }
@@ -166,16 +166,30 @@ pub(super) fn apply(
     Ok(applied)
 }
 
-/// Parses the text of a variable, with the type that the key's value has now.
+/// Parses what a user has typed for the key with this path and this default, as the text of a variable.
+///
+/// # Errors
+/// If it has another type, or is empty and would be ignored.
+pub fn parse_value(path: &str, text: &str, default: &Value) -> Result<Value, String> {
+    if says_nothing(text, Some(default)) {
+        return Err(format!("{path} cannot be empty: give a value such as {default}"));
+    }
+    let mut value = parse(path, path, text, default).map_err(|error| error.message)?;
+    for item in value.as_array_mut().into_iter().flatten() {
+        *item = item.as_str().map_or_else(|| item.clone(), |text| text.trim().into());
+    }
+    Ok(value)
+}
+
+/// Parses a text with the type that the key's value has now. `name` is for errors.
 fn parse(name: &str, key: &str, text: &str, now: &Value) -> Result<Value, ConfigError> {
     if is_json(key, text, now) {
         // The text is not repeated, because it may contain passwords.
-        let wrong = |error| format!("the variable {name} is not valid JSON, although it starts like JSON: {error}");
+        let wrong = |error| format!("{name} is not valid JSON, although it starts like JSON: {error}");
         return serde_json::from_str(text).map_err(|error| ConfigError::new(key, wrong(error)));
     }
-    let wrong = |kind: &str| {
-        ConfigError::new(key, format!("the variable {name} must be {kind}, but is \"{text}\": correct or unset it"))
-    };
+    let wrong =
+        |kind: &str| ConfigError::new(key, format!("{name} must be {kind}, but is \"{text}\": correct or unset it"));
     Ok(match now {
         Value::Bool(_) => match text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Value::Bool(true),

@@ -93,6 +93,10 @@ pub trait ComponentConfig: Default + Serialize + DeserializeOwned {
     /// Keys whose values are secrets. They are hidden when a configuration is shown. Nested keys are written with dots.
     const SECRETS: &'static [&'static str] = &[];
 
+    /// Keys that can be [settings of the cluster](super::Settings), in groups of those that are checked against each other.
+    /// The component must [follow](super::Settings::follow) them.
+    const SHARED: &'static [&'static [&'static str]] = &[];
+
     /// Keys for which an empty text is a valid value. For any other key with a default that is not empty, an empty text
     /// counts as missing, as in the reference.
     const MAY_BE_EMPTY: &'static [&'static str] = &[];
