@@ -76,6 +76,11 @@ impl Workers {
         WorkerRecord { workers: self.clone(), name, clock: Arc::clone(clock) }
     }
 
+    /// Forgets a worker that has ended for good.
+    pub fn remove(&self, name: &str) {
+        self.0.lock().remove(name);
+    }
+
     /// The present statuses.
     #[must_use]
     pub fn statuses(&self) -> BTreeMap<Arc<str>, WorkerStatus> {

@@ -133,6 +133,7 @@ fn name_server(text: &str) -> Option<SocketAddr> {
 impl ComponentConfig for EmbeddedConfig {
     const SECTION: Section = Section::IpfsConnector;
     const KEY: &'static str = "embedded";
+    const SHARED: &'static [&'static [&'static str]] = &[&["unpin_grace"], &["copy_max"]];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("gateway_domains", "[]"),
         ("gateway_login", "false"),

@@ -24,6 +24,7 @@ use cluster_component::component::{
     BlockLease, Blocks, CheckPass, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, StateRead,
     Verified,
 };
+use cluster_component::config::Settings;
 use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
@@ -71,12 +72,24 @@ pub struct Parts {
     pub wanted: Option<Wanted>,
     /// Counts the pins.
     pub metrics: Arc<Metrics>,
+    /// The settings of the cluster.
+    pub settings: Settings,
 }
 
 impl Parts {
     /// The parts of a node that belongs to no cluster.
     pub fn alone(folder: PathBuf, store: Arc<dyn Datastore>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Self {
-        Self { folder, denylists: None, store, clock, spawn, exchange: None, wanted: None, metrics: Arc::default() }
+        Self {
+            folder,
+            denylists: None,
+            store,
+            clock,
+            spawn,
+            exchange: None,
+            wanted: None,
+            metrics: Arc::default(),
+            settings: Settings::default(),
+        }
     }
 }
 
@@ -120,7 +133,8 @@ impl Embedded {
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
-        let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
+        let policy = parts.settings.follow(&config);
+        let traffic = Traffic::new(policy.map(|config| crate::swarm::rate(&config.copy_max)), Arc::clone(&parts.clock));
         let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
         let own = Arc::new(Own {
             folder: parts.folder,
@@ -131,6 +145,7 @@ impl Embedded {
             removing: Arc::default(),
             reports: Default::default(),
             traffic,
+            unpin_grace: policy.map(|config| config.unpin_grace.get()),
             denied,
             statuses,
             emptying_failure: Mutex::default(),

@@ -49,7 +49,7 @@ impl Node {
     /// Call this before a pin is removed. A copy that moves to other peers gets no grace.
     pub(crate) fn begin_grace(&self, root: &Cid) -> Result<(), BlockError> {
         let moves = || self.own.wanted.as_ref().is_some_and(|wanted| matches!(wanted.pinset.contains(root), Ok(true)));
-        if self.config.unpin_grace.0 == 0
+        if self.own.unpin_grace.get().is_zero()
             || self.config.gc_watermark == 0
             || self.store.size(root)?.is_none()
             || moves()

@@ -12,6 +12,7 @@ use crate::store::{BlockError, Blockstore};
 use crate::transfer::Traffic;
 use crate::verify::Reports;
 use bytes::Bytes;
+use cluster_component::config::Live;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::Spawn;
@@ -53,6 +54,7 @@ pub(crate) struct Own {
     /// Why the last pass could not empty the disks.
     pub(crate) emptying_failure: parking_lot::Mutex<Option<String>>,
     pub(crate) denied: Arc<Denylists>,
+    pub(crate) unpin_grace: Live<std::time::Duration>,
     /// Limits how often clients of the gateway make this peer ask others for the status of a pin.
     pub(crate) statuses: Semaphore,
 }

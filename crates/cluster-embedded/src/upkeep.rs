@@ -93,7 +93,7 @@ impl Worker for GraceExpiry {
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let node = &self.connector.node;
-        if node.blocking(|node| node.end_grace(Grace::Unpinned, node.config.unpin_grace.get())).await? {
+        if node.blocking(|node| node.end_grace(Grace::Unpinned, *node.own.unpin_grace.get())).await? {
             self.connector.count_unpin();
         }
         Ok(Step::Done)

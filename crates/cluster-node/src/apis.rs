@@ -65,6 +65,7 @@ impl Apis {
             metrics: metrics(),
             tracer: tracer(),
             streams,
+            settings: base.settings.clone(),
         };
         if let Some((address, content)) = gateway
             && let ConnectorChoice::Embedded(node) = &configuration.connector

@@ -7,6 +7,7 @@ use crate::config::{Configuration, peer_id_of};
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
 use crate::identity::Identity;
+use crate::inspect::{self, Visit};
 use crate::metered::Metered;
 use crate::network;
 use crate::ports::{SystemClock, SystemEntropy, TokioSpawn};
@@ -18,6 +19,7 @@ use cluster_backup::BackupComponent;
 use cluster_component::component::{
     Adder, Component, Consensus, GcRootsPort, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
+use cluster_component::config::{ComponentConfig, Settings};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, Network, PubSub, Wire};
@@ -61,6 +63,7 @@ pub(crate) struct Base {
     pub(crate) tracer: Tracer,
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) settings: Settings,
     /// The scope in which the components will run.
     pub(crate) tasks: TaskScope,
 }
@@ -114,7 +117,15 @@ impl Base {
         }
         let store = Arc::new(UnblockingStore { inner: Arc::clone(&engine), metrics: Arc::clone(&metrics) });
         let tasks = TaskScope::new(Arc::new(TokioSpawn::current()));
-        Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics, tasks })
+        let mut settings = Settings::default();
+        inspect::each(&mut settings);
+        Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics, settings, tasks })
+    }
+}
+
+impl Visit for Settings {
+    fn section<C: ComponentConfig>(&mut self) {
+        self.offer::<C>();
     }
 }
 
@@ -247,7 +258,7 @@ fn protect_trusted(configuration: &Configuration, network: &dyn Network) {
 fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
     let (store, clock, metrics) = (Arc::clone(&base.store), Arc::clone(&base.clock), Arc::clone(&base.metrics));
     Webhooks::new(
-        configuration.webhooks.clone(),
+        base.settings.follow(&configuration.webhooks),
         cluster_webhooks::Parts {
             rpc: base.rpc.clone(),
             store,
@@ -330,6 +341,7 @@ fn connector(
 ) -> Result<BuiltConnector, StartError> {
     let embedded = cluster_embedded::Parts {
         folder: folder.embedded(),
+        settings: base.settings.clone(),
         denylists: Some(folder.denylists()),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
@@ -384,7 +396,7 @@ fn tracker(
         quota: Some(Arc::clone(sizes) as _),
         others: census.asker(Question::Confirm(0)),
         statuses: census.asker(Question::Status),
-        scrub_interval: configuration.cluster.scrub_interval.get(),
+        scrub_interval: base.settings.follow(&configuration.cluster).map(|config| config.scrub_interval.get()),
         metrics: Arc::clone(&base.metrics),
         clock: Arc::clone(&base.clock),
         entropy: Box::new(SystemEntropy::new()),
@@ -415,6 +427,7 @@ fn main_component(
         network: Arc::clone(&base.host) as Arc<dyn Network>,
         store: Arc::clone(&base.store),
         tracer: base.tracer.clone(),
+        settings: base.settings.clone(),
         configured_users: of_rest.chain(of_pinsvc).cloned().collect(),
     };
     MainCluster::new(configuration.cluster.clone(), parts)

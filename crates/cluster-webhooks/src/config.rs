@@ -52,6 +52,7 @@ impl ComponentConfig for WebhooksConfig {
     const SECTION: Section = Section::Notifications;
     const KEY: &'static str = "webhooks";
     const SECRETS: &'static [&'static str] = &["endpoints"];
+    const SHARED: &'static [&'static [&'static str]] = &[&["endpoints"], &["timeout"], &["retry_for"]];
 
     fn validate(&self) -> Result<(), ConfigError> {
         for (key, value) in [("webhooks.timeout", self.timeout), ("webhooks.retry_for", self.retry_for)] {

@@ -7,15 +7,17 @@ use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::burst::Burst;
 use cluster_component::component::Component;
+use cluster_component::config::Live;
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::WorkerRecord;
+use cluster_component::worker::{WorkerRecord, Workers};
 use cluster_types::event::{Cursor, EventKind, FeedRequest, UserEvent};
 use cluster_types::store::{Batch, Datastore, Table};
 use futures::TryStreamExt;
+use futures::future::join_all;
 use ring::digest::{SHA256, digest};
 use std::fmt;
 use std::sync::Arc;
@@ -46,7 +48,7 @@ pub struct Parts {
 /// The component that sends webhooks.
 #[allow(missing_debug_implementations)] // It holds secrets.
 pub struct Webhooks {
-    config: WebhooksConfig,
+    config: Live<WebhooksConfig>,
     parts: Parts,
 }
 
@@ -64,30 +66,56 @@ struct Delivery {
 impl Webhooks {
     /// Creates the component. It sends nothing until it is started.
     #[must_use]
-    pub fn new(config: WebhooksConfig, parts: Parts) -> Self {
-        Self { config, parts }
+    pub fn new(config: impl Into<Live<WebhooksConfig>>, parts: Parts) -> Self {
+        Self { config: config.into(), parts }
     }
+
+    async fn deliveries(&self, config: &WebhooksConfig, workers: &Workers) -> Vec<Delivery> {
+        let mut all = Vec::new();
+        // The start has checked the peer's own section, and invalid settings are not applied.
+        for Checked { url, keys, kinds } in config.checked().unwrap_or_default() {
+            let delivery = Delivery {
+                row: [b"webhook", digest(&SHA256, url.to_string().as_bytes()).as_ref()].concat(),
+                receiver: Receiver::new(url, &keys, config.timeout.get()),
+                parts: self.parts.clone(),
+                retry_for: config.retry_for.get(),
+                kinds,
+                warnings: Burst::default(),
+                record: workers.add(&worker_name(all.len()), &self.parts.clock),
+            };
+            // Before the APIs start, so that a new webhook misses none of their changes. `run` retries and logs errors.
+            let _retried = delivery.cursor().await;
+            all.push(delivery);
+        }
+        all
+    }
+}
+
+fn worker_name(position: usize) -> String {
+    format!("webhook-{}", position + 1)
 }
 
 #[async_trait]
 impl Component for Webhooks {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        let endpoints =
-            self.config.checked().map_err(|error| StartError { component: "webhooks", reason: error.message })?;
-        for (number, Checked { url, keys, kinds }) in endpoints.into_iter().enumerate() {
-            let delivery = Delivery {
-                row: [b"webhook", digest(&SHA256, url.to_string().as_bytes()).as_ref()].concat(),
-                receiver: Receiver::new(url, &keys, self.config.timeout.get()),
-                parts: self.parts.clone(),
-                retry_for: self.config.retry_for.get(),
-                kinds,
-                warnings: Burst::default(),
-                record: tasks.workers().add(&format!("webhook-{}", number + 1), &self.parts.clock),
-            };
-            // Before the APIs start, so that a new webhook misses none of their changes. `run` retries and logs errors.
-            let _retried = delivery.cursor().await;
-            tasks.spawn_until_stopped("webhook", delivery.run());
-        }
+        let mut config = self.config.get();
+        config.checked().map_err(|error| StartError { component: "webhooks", reason: error.message })?;
+        let workers = tasks.workers().clone();
+        let mut deliveries = self.deliveries(&config, &workers).await;
+        tasks.spawn_until_stopped("webhooks", async move {
+            loop {
+                let count = deliveries.len();
+                // Order: a receiver that was removed gets nothing more. The others continue at their cursors.
+                tokio::select! {
+                    biased;
+                    () = self.config.differs_from(&config) => {}
+                    _ = join_all(deliveries.into_iter().map(Delivery::run)), if count > 0 => {}
+                }
+                (0..count).for_each(|position| workers.remove(&worker_name(position)));
+                config = self.config.get();
+                deliveries = self.deliveries(&config, &workers).await;
+            }
+        });
         Ok(())
     }
 

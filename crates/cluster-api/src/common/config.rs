@@ -389,6 +389,15 @@ impl<K: Kind> ComponentConfig for ApiConfig<K> {
     const SECTION: Section = Section::Api;
     const KEY: &'static str = K::KEY;
     const SECRETS: &'static [&'static str] = &["private_key", "basic_auth_credentials", "users"];
+    const SHARED: &'static [&'static [&'static str]] = &[
+        &["token_lifetime"],
+        &["cors_allowed_origins"],
+        &["cors_allowed_methods"],
+        &["cors_allowed_headers"],
+        &["cors_exposed_headers"],
+        &["cors_allow_credentials"],
+        &["cors_max_age"],
+    ];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("stall_timeout", "\"5m0s\""),
         ("token_lifetime", "\"24h0m0s\""),

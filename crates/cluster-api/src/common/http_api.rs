@@ -8,6 +8,7 @@ use super::parameter::{InvalidQuery, Parameters};
 
 use async_trait::async_trait;
 use cluster_component::component::{Api, Component};
+use cluster_component::config::{Live, Settings};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::Clock;
@@ -93,6 +94,8 @@ pub struct Parts {
     /// Streams from libp2p that are served like connections; `None`: TCP and unix sockets only. They need no TLS:
     /// libp2p has encrypted them already.
     pub streams: Option<Streams>,
+    /// The settings of the cluster.
+    pub settings: Settings,
 }
 
 /// An HTTP API: the REST API or the Pinning Service API, depending on its routes.
@@ -108,9 +111,9 @@ pub struct HttpApi {
 pub(crate) struct Access {
     pub(crate) guard: Guard,
     pub(crate) warnings: Warnings,
-    pub(super) token_lifetime: std::time::Duration,
+    pub(super) token_lifetime: Live<std::time::Duration>,
     stopping: OnceLock<CancellationToken>,
-    cors: Cors,
+    cors: Live<Cors>,
     headers: HeaderMap,
 }
 
@@ -146,13 +149,14 @@ impl HttpApi {
         let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
         let log = AccessLog::named(K::LOG, folder, &config.http_log_file).map_err(|e| failed(e.to_string()))?;
-        let Parts { guard, warnings, metrics, tracer, streams, .. } = parts;
+        let Parts { guard, warnings, metrics, tracer, streams, settings, .. } = parts;
+        let policy = settings.follow(config);
         let access = Access {
             guard: guard.listening_at(&addresses, &config.allowed_hosts),
             warnings,
-            token_lifetime: config.token_lifetime.get(),
+            token_lifetime: policy.map(|config| config.token_lifetime.get()),
             stopping: OnceLock::new(),
-            cors: Cors::new(config),
+            cors: policy.map(Cors::new),
             headers: config.extra_headers().map_err(|e| failed(e.message))?,
         };
         Ok(Self {
@@ -223,10 +227,11 @@ impl ApiHandler {
             Ok(user) => (user, Request::from_parts(head, body)),
             Err(refused) => return self.refuse(&refused, &head.headers),
         };
-        if let Some(preflight) = self.access.cors.preflight(request.method(), request.headers()) {
+        let cors = self.access.cors.get();
+        if let Some(preflight) = cors.preflight(request.method(), request.headers()) {
             return preflight;
         }
-        let lets_in = self.access.cors.lets_in(request.method(), request.headers());
+        let lets_in = cors.lets_in(request.method(), request.headers());
         let method = request.method().clone();
         let origin = request.headers().get(http::header::ORIGIN).cloned();
         let mut response = if lets_in {
@@ -238,7 +243,7 @@ impl ApiHandler {
                 &format!("cross-origin {what} is not allowed: see cors_allowed_origins and cors_allowed_methods");
             self.with_headers(self.routes.refusal(StatusCode::FORBIDDEN, text))
         };
-        self.access.cors.decorate(&method, origin.as_ref(), response.headers_mut());
+        cors.decorate(&method, origin.as_ref(), response.headers_mut());
         response
     }
 

@@ -28,7 +28,8 @@ pub(crate) async fn sign(access: &Access, request: &ApiRequest) -> Result<Answer
     let names_others = ROLE.given(&request.query).is_some_and(|role| role.parse() != Ok(user.role))
         || USER.given(&request.query).is_some_and(|name| name != user.name);
     // It cannot be revoked, so it never lasts longer than the configuration says. Zero is no limit.
-    let limits = [lifetime(access, request)?, access.token_lifetime].into_iter().filter(|limit| !limit.is_zero());
+    let limits =
+        [lifetime(access, request)?, *access.token_lifetime.get()].into_iter().filter(|limit| !limit.is_zero());
     match access.guard.sign_token(user, limits.min().unwrap_or_default()).filter(|_| !names_others) {
         Some(token) => Ok(json(StatusCode::OK, line(&serde_json::json!({ "token": token })))),
         None => create(access, request).await,
@@ -78,7 +79,7 @@ pub(crate) async fn revoke(access: &Access, request: &ApiRequest, id: &str) -> R
 }
 
 fn lifetime(access: &Access, request: &ApiRequest) -> Result<Duration, Refused> {
-    let Some(text) = LIFETIME.given(&request.query) else { return Ok(access.token_lifetime) };
+    let Some(text) = LIFETIME.given(&request.query) else { return Ok(*access.token_lifetime.get()) };
     let lifetime = text.parse().ok().filter(|span: &GoDuration| span.0 >= 0).map(GoDuration::get);
     lifetime.ok_or_else(|| invalid("invalid lifetime: use a duration such as 720h, or 0s for no limit".into()))
 }

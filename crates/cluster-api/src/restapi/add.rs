@@ -103,6 +103,7 @@ mod tests {
             rpc,
             clock,
             guard: Guard::new(users, Login::Section, None, None),
+            settings: Default::default(),
             warnings: Arc::new(Vec::new),
             metrics: Arc::default(),
             tracer: Tracer::default(),

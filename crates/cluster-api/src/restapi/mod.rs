@@ -21,6 +21,7 @@ mod query;
 mod route;
 mod search;
 mod service;
+mod settings;
 mod space;
 mod trash;
 mod users;

@@ -16,6 +16,9 @@ table::routes! {
     BackupVerify: POST [Is("backups"), Is("verify")] ADMIN,
     BackupPrune: POST [Is("backups"), Is("prune")] ADMIN only [backup::PRUNE],
     BackupRestore: POST [Is("backups"), Is("restore")] ADMIN only [backup::RESTORE, search::CONDITIONS],
+    Settings: GET [Is("config")] ADMIN,
+    Setting: GET [Is("config"), Any] ADMIN,
+    SettingsChange: PATCH [Is("config")] ADMIN,
     Users: GET [Is("users")] ADMIN,
     UserAdd: POST [Is("users"), Any] ADMIN,
     UserSet: PATCH [Is("users"), Any] ADMIN,
@@ -102,7 +105,7 @@ pub(super) fn all() -> impl Iterator<Item = (&'static Method, String, Route)> {
         let text = |part: &Part| match part {
             Is(word) => format!("/{word}"),
             Any if matches!(parts[0], Is("peers")) => "/{peer}".into(),
-            Any if matches!(parts[0], Is("monitor" | "dashboard" | "users")) => "/{name}".into(),
+            Any if matches!(parts[0], Is("monitor" | "dashboard" | "users" | "config")) => "/{name}".into(),
             Any if matches!(parts[0], Is("tokens")) => "/{id}".into(),
             Any => "/{cid}".into(),
             Namespace => "/{namespace}".into(),

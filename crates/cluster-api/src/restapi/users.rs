@@ -12,6 +12,7 @@ use cluster_types::Owner;
 use cluster_types::user::{UserChange, UserInfo, check_name};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
+use serde::de::DeserializeOwned;
 
 /// The largest body. It has room for the longest password.
 const BODY_MAX: usize = 8 << 10;
@@ -41,7 +42,7 @@ pub(super) async fn set(
     body: RequestBody,
 ) -> Result<Answer, Refused> {
     let by = request.user.as_ref();
-    let change = read(request, body).await?;
+    let change: UserChange = read(request, body, BODY_MAX).await?;
     let user = match request.method {
         Method::POST => access.guard.add_user(by, name, &change).await?,
         _ => access.guard.change_user(by, name, &change).await?,
@@ -51,7 +52,7 @@ pub(super) async fn set(
 
 pub(super) async fn password(access: &Access, request: &ApiRequest, body: RequestBody) -> Result<Answer, Refused> {
     let by = request.user.as_ref();
-    let mut change = read(request, body).await?;
+    let mut change: UserChange = read(request, body, BODY_MAX).await?;
     let password = change.password.take().filter(|_| change == UserChange::default());
     let password = password.ok_or_else(|| invalid(r#"the body must be {"password": "…"}, and nothing else"#))?;
     Ok(changed(by, &access.guard.change_password(by, password).await?, true))
@@ -73,18 +74,18 @@ fn changed(by: Option<&User>, user: &UserInfo, new_password: bool) -> Answer {
     answer::object(Ok(user))
 }
 
-/// A field in the query would be ignored, and the user would get more rights than were meant.
-async fn read(request: &ApiRequest, body: RequestBody) -> Result<UserChange, Refused> {
+/// Reads a JSON body. A field in the query would be ignored, and a user would get more rights than were meant.
+pub(super) async fn read<T: DeserializeOwned + Default>(
+    request: &ApiRequest,
+    body: RequestBody,
+    bytes_max: usize,
+) -> Result<T, Refused> {
     if !request.query.is_empty() {
         return Err(invalid("this route has no parameters: send the fields as a JSON object in the body"));
     }
     let wrong = |error: &dyn std::fmt::Display| invalid(format!("error decoding request body: {error}"));
-    let body = Limited::new(body, BODY_MAX).collect().await.map_err(|error| wrong(&error))?.to_bytes();
-    if body.is_empty() {
-        Ok(UserChange::default())
-    } else {
-        serde_json::from_slice(&body).map_err(|error| wrong(&error))
-    }
+    let body = Limited::new(body, bytes_max).collect().await.map_err(|error| wrong(&error))?.to_bytes();
+    if body.is_empty() { Ok(T::default()) } else { serde_json::from_slice(&body).map_err(|error| wrong(&error)) }
 }
 
 fn invalid(message: impl Into<String>) -> Refused {

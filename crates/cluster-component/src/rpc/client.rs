@@ -37,6 +37,8 @@ pub struct Components {
     pub reports: Arc<dyn component::Reports>,
     /// The users, and the pins of each tenant.
     pub accounts: Arc<dyn component::Accounts>,
+    /// The settings of the cluster.
+    pub settings: Arc<dyn component::SharedSettings>,
     /// The pinset.
     pub consensus: Arc<dyn component::Consensus>,
     /// The pin tracker.

@@ -35,6 +35,7 @@ use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
+use cluster_types::settings::{SettingsChange, SettingsReport, UsedValues};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage as UsageOf;
 use cluster_types::{
@@ -261,6 +262,12 @@ rpc_table! {
         Closed unary Diagnosis (()) -> DiagnosisOf = |c, ()| Arc::clone(&c.reports).diagnosis();
         /// The problems that only this peer can know of. The reference does not have it.
         Trusted unary OwnProblems (()) -> Vec<Problem> = |c, ()| c.reports.own_problems();
+        /// The settings of the cluster, or one of them, and the members that differ.
+        Closed unary Settings (Option<String>) -> SettingsReport = |c, key| c.settings.settings(key);
+        /// Changes settings.
+        Closed unary ChangeSettings (SettingsChange) -> SettingsReport = |c, change| c.settings.change_settings(change);
+        /// The values that this peer uses, once it has the changes of that one.
+        Trusted unary UsedSettings (PeerId) -> UsedValues = |c, asker| c.settings.used_settings(asker);
         /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.
         Trusted unary Replacing (()) -> Vec<PeerId> = |c, ()| value(c.members.replacing());
         /// Moves copies to peers with more free space, or only reports the plan.

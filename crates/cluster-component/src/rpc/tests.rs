@@ -91,6 +91,7 @@ fn method_policies_match_the_reference() {
         "IPFSConnector.Announcement",
         "IPFSConnector.Warnings",
         "Cluster.Release",
+        "Cluster.UsedSettings",
         "Accounts.Has",
         "Accounts.Sizes",
         "Accounts.RemovedTerms",

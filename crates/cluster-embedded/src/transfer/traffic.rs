@@ -1,6 +1,7 @@
 //! What the transfers of a node share: their turns, the limit for copying, the precedence of readers, and the memory of
 //! holders that have failed.
 
+use cluster_component::config::Live;
 use cluster_component::ports::Clock;
 use cluster_transport::Shares;
 use cluster_types::PeerId;
@@ -53,7 +54,7 @@ pub(crate) struct Traffic {
     /// Each [`Credit`] has a clone.
     receiving: Arc<()>,
     /// The most bytes per second for pins.
-    copy_max: Option<u64>,
+    copy_max: Live<Option<u64>>,
     clock: Arc<dyn Clock>,
     /// When all that was copied has taken its time.
     copied_until: Mutex<Duration>,
@@ -62,7 +63,7 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    pub(crate) fn new(copy_max: Option<u64>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(copy_max: Live<Option<u64>>, clock: Arc<dyn Clock>) -> Self {
         let turns = |count| Arc::new(Semaphore::new(count));
         Self {
             copies: turns(COPIES),
@@ -90,12 +91,12 @@ impl Traffic {
 
     /// How many of these bytes one pin can fetch at a time, so that the limit holds within about a second.
     pub(crate) fn portion(&self, bytes: usize) -> usize {
-        self.copy_max.and_then(|rate| usize::try_from(rate).ok()).map_or(bytes, |rate| bytes.min(rate / COPIES))
+        self.copy_max.get().and_then(|rate| usize::try_from(rate).ok()).map_or(bytes, |rate| bytes.min(rate / COPIES))
     }
 
     /// Counts bytes that have arrived for a pin. Waits until they, and all before them, have taken their time.
     pub(crate) async fn pace_copy(&self, bytes: usize) {
-        let Some(rate) = self.copy_max else { return };
+        let Some(rate) = *self.copy_max.get() else { return };
         let until = {
             let mut until = self.copied_until.lock();
             // The time in which they arrived counts, so that a long link reaches the limit too.
@@ -103,7 +104,13 @@ impl Traffic {
             *until = begun.max(*until) + Duration::from_secs_f64(bytes as f64 / rate as f64);
             *until
         };
-        self.clock.sleep_until(until).await;
+        // Order: what is owed to an earlier limit does not count for a new one.
+        let limit = Some(rate);
+        tokio::select! {
+            biased;
+            () = self.copy_max.differs_from(&limit) => *self.copied_until.lock() = Duration::ZERO,
+            () = self.clock.sleep_until(until) => {}
+        }
     }
 
     /// Notes that a reader waits for the network, here or at a peer that reads from here.
@@ -165,7 +172,7 @@ mod tests {
 
     #[test]
     fn credit_follows_what_has_arrived_and_is_shared_by_the_streams() {
-        let traffic = Traffic::new(None, Arc::new(cluster_testkit::ManualClock::default()));
+        let traffic = Traffic::new(None.into(), Arc::new(cluster_testkit::ManualClock::default()));
         let mut credit = traffic.credit();
         assert_eq!([credit.renew(), credit.renew()], [Some(Message::Credit(CREDIT_MAX)), None]);
 

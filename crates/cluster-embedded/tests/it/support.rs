@@ -56,6 +56,7 @@ fn open(
     let (clock, metrics) = (Arc::new(ManualClock::default()), Arc::<Metrics>::default());
     let parts = Parts {
         folder: folder.path().to_path_buf(),
+        settings: Default::default(),
         denylists: Some(folder.path().join("denylists")),
         store: Arc::clone(&store) as _,
         clock: Arc::clone(&clock) as _,

@@ -74,7 +74,7 @@ impl MainCluster {
             }
             if changed != *request {
                 request.options =
-                    pinset::prepare(changed, None, self.config.default_factors(), now).map_err(invalid)?.options;
+                    pinset::prepare(changed, None, self.policy.get().default_factors(), now).map_err(invalid)?.options;
             }
         }
         requests::check_size(&after).map_err(invalid)?;

@@ -304,6 +304,17 @@ impl ComponentConfig for ClusterConfig {
     const SECTION: Section = Section::Cluster;
     const KEY: &'static str = "cluster";
     const SECRETS: &'static [&'static str] = &["secret"];
+    const SHARED: &'static [&'static [&'static str]] = &[
+        &["replication_factor_min", "replication_factor_max"],
+        &["pin_only_on_trusted_peers", "pin_only_on_untrusted_peers"],
+        &["disable_repinning"],
+        &["repinning_delay"],
+        &["scrub_interval"],
+        &["follow_interval"],
+        &["feed_events"],
+        &["trash_retention"],
+        &["trash_bytes"],
+    ];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("leave_timeout", "\"1m0s\""),
         ("follow_interval", "\"1m0s\""),

@@ -18,6 +18,7 @@ impl Component for MainCluster {
         let loaded = self.drainer().resume().and_then(|()| self.roster.load());
         loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
+        self.start_loading_settings(tasks);
         if let Err(error) = former::note_start(&*self.parts.store, self.parts.clock.now().wall) {
             tracing::warn!(%error, "cannot note since when this peer has its pinset");
         }

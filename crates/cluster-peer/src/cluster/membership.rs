@@ -84,7 +84,7 @@ impl MainCluster {
         }
         loop {
             self.joined.notified().await;
-            self.connect_daemons().await;
+            futures::join!(self.connect_daemons(), self.warn_of_other_settings());
             let mut pages = self.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
             while pages.next().await.is_some() {}
         }

@@ -6,7 +6,7 @@
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` (orders to move the content of a peer to others),
 //! `replacing` (removing peers that cannot do that), `search`, `sharded`, `follow`, `expiry`, `explain`, `gc`, `verify`, `graph`,
-//! `requests` (those of single owners), `change` (single options), `accounts` (users), `tenant` (their
+//! `requests` (those of single owners), `change` (single options), `settings`, `accounts` (users), `tenant` (their
 //! views), `restore` (from the trash), `missed` (changes that this peer lacks), `partial` (copies that cannot fit),
 //! and `upkeep` (periodic work).
 
@@ -41,6 +41,7 @@ mod replacing;
 mod requests;
 mod restore;
 mod search;
+mod settings;
 mod sharded;
 mod sizes;
 mod source;
@@ -67,6 +68,7 @@ use crate::usage::{Ledger, Sizes};
 use cluster_component::component::{
     Backups, Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, PinTracker, StateRead,
 };
+use cluster_component::config::{Live, Settings};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, Entropy, Network};
 use cluster_component::rpc::{Components, Rpc, RpcError, RpcErrorKind};
@@ -125,6 +127,8 @@ pub struct Parts {
     pub tracer: Tracer,
     /// The names of the users in the configuration. They have no records, and are no tenants.
     pub configured_users: BTreeSet<String>,
+    /// Gets the settings of the cluster, for all components.
+    pub settings: Settings,
 }
 
 impl Parts {
@@ -141,7 +145,10 @@ impl Parts {
 
 /// The main component.
 pub struct MainCluster {
+    /// That of this peer. The keys that can be settings must be read from `policy`.
     config: ClusterConfig,
+    policy: Live<ClusterConfig>,
+    loading_settings: Mutex<()>,
     parts: Parts,
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
@@ -229,6 +236,8 @@ impl MainCluster {
             ledger,
             followed,
             sharding,
+            policy: parts.settings.follow(&config),
+            loading_settings: Mutex::default(),
             config,
             parts,
             state,
@@ -267,6 +276,7 @@ impl MainCluster {
             members: Arc::clone(self) as _,
             copies: Arc::clone(self) as _,
             reports: Arc::clone(self) as _,
+            settings: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(&self.parts.consensus),
             tracker: Arc::clone(&self.parts.tracker),
@@ -276,12 +286,14 @@ impl MainCluster {
         }
     }
 
-    /// Switches on the rows that are derived from pins: the search indexes and the change feed. Call it before the
+    /// Switches on the rows that are derived from pins: the search indexes and the change feed. It also loads the settings. Call it before the
     /// consensus starts.
     ///
     /// # Errors
     /// When the datastore fails. The peer works without a feed then.
     pub fn open_feed(&self, entropy: &dyn Entropy) -> Result<(), ClusterError> {
+        // The components that start before this one need them too.
+        let _read_again_at_the_start = self.load_settings();
         self.feed.open(entropy, !self.config.disable_search_indexes)
     }
 

@@ -177,7 +177,7 @@ impl MainCluster {
                 Err(error) => return Err(error),
             }
         }
-        pinset::prepare(pin, existing, self.config.default_factors(), now).map_err(invalid)
+        pinset::prepare(pin, existing, self.policy.get().default_factors(), now).map_err(invalid)
     }
 
     /// Reads a pin, together with those of other requests.
@@ -201,7 +201,7 @@ impl MainCluster {
     pub(super) async fn allocate_blocks(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
         self.pin_log.check_writable()?;
         let now = self.parts.clock.now().wall;
-        let mut pin = pinset::prepare(pin, None, self.config.default_factors(), now).map_err(invalid)?;
+        let mut pin = pinset::prepare(pin, None, self.policy.get().default_factors(), now).map_err(invalid)?;
         if pin.is_everywhere() {
             let (members, draining) = (self.roster.present().await?, self.roster.draining());
             let staying: Vec<PeerId> = members.difference(&draining).copied().collect();

@@ -159,6 +159,7 @@ impl MainCluster {
                     self.arrival.send_replace(Arrival::Awaited);
                     sleep(clock, LOOK_EVERY).await;
                 }
+                let _its_worker_reports_it = self.load_settings();
                 let was_awaited = self.awaited.lock().take().is_some();
                 let _next_start_asks_again = was_awaited.then(|| self.store_awaited());
             }

@@ -14,6 +14,7 @@ use crate::usage::Ledger;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::{Consensus, PinsetChange, StateRead};
+use cluster_component::config::Live;
 use cluster_component::errors::ClusterError;
 use cluster_component::errors::StateError;
 use cluster_component::ports::{Clock, Entropy, in_time, sleep};
@@ -42,10 +43,7 @@ const AT_ONCE: Duration = Duration::from_millis(1);
 const RETRIED_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Feed {
-    /// How many events are kept.
-    events_max: u64,
-    trash_retention: Duration,
-    trash_bytes: u64,
+    config: Live<ClusterConfig>,
     ledger: Arc<Ledger>,
     is_follower: bool,
     ping_interval: Duration,
@@ -69,10 +67,7 @@ pub(crate) struct Feed {
 impl Feed {
     pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>, ledger: Arc<Ledger>) -> Self {
         Self {
-            events_max: config.feed_events,
-            // A follower cannot restore anything.
-            trash_retention: if config.follower_mode { Duration::ZERO } else { config.trash_retention.get() },
-            trash_bytes: config.trash_bytes,
+            config: parts.settings.follow(config),
             ledger,
             is_follower: config.follower_mode,
             ping_interval: config.monitor_ping_interval.get(),
@@ -123,6 +118,11 @@ impl Feed {
         self.log.borrow().is_some()
     }
 
+    /// A follower cannot restore anything.
+    fn trash_retention(&self) -> Duration {
+        if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
+    }
+
     fn log(&self) -> Log {
         self.log.borrow().unwrap_or_default()
     }
@@ -137,7 +137,8 @@ impl Feed {
     }
 
     fn append_to(&self, log: Log, entries: &[Entry], mut batch: Batch) -> Result<(), StoreError> {
-        let log = log.append(&*self.store, entries, self.clock.now().wall, self.events_max, &mut batch)?;
+        let log =
+            log.append(&*self.store, entries, self.clock.now().wall, self.config.get().feed_events, &mut batch)?;
         self.store.write(batch)?;
         self.log.send_replace(Some(log));
         Ok(())
@@ -165,7 +166,7 @@ impl Feed {
         let of_users = taken.entries.iter().filter(|entry| entry.owner.user_name().is_some());
         self.ledger.count(of_users.filter_map(|entry| Some((entry.cid?, Size::default()))))?;
         let mut batch = Batch::new();
-        if !self.trash_retention.is_zero() {
+        if !self.trash_retention().is_zero() {
             Trash::load(&*self.store)?.add(&*self.store, &mut taken.entries, self.clock.now().wall, &mut batch)?;
         }
         taken.entries.iter_mut().for_each(|entry| entry.removed.clear());

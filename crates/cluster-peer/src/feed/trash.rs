@@ -173,7 +173,7 @@ impl Feed {
         const STEPS_MAX: usize = 16;
         let (store, now) = (&*self.store, self.clock.now().wall);
         for _ in 0..STEPS_MAX {
-            match Trash::load(store)?.trim(store, now, self.trash_retention, self.trash_bytes)? {
+            match Trash::load(store)?.trim(store, now, self.trash_retention(), self.config.get().trash_bytes)? {
                 batch if batch.is_empty() => break,
                 batch => store.write(batch)?,
             }

@@ -53,6 +53,7 @@ impl Health {
         if let Some((path, error)) = self.followed.failing() {
             add(ProblemKind::NameFails, format!("cannot follow {path}, so its pins can be out of date: {error}"));
         }
+        self.settings.refusal().into_iter().for_each(|text| add(ProblemKind::SettingIgnored, text));
         for (worker, error) in workers.failing(self.clock.now().mono) {
             add(ProblemKind::WorkerFails, format!("the worker {worker} does not get its work done: {error}"));
         }

@@ -12,6 +12,7 @@ use crate::follow::FollowedNames;
 use crate::placement::{Planner, Roster};
 use crate::sharding::Sharding;
 use cluster_component::component::{Consensus, PeerMonitor, StateRead};
+use cluster_component::config::{Live, Settings};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
@@ -37,7 +38,8 @@ const COMPARED_EVERY: Duration = Duration::from_millis(500);
 
 /// Examines the cluster on request.
 pub(crate) struct Health {
-    is_repinning_disabled: bool,
+    is_repinning_disabled: Live<bool>,
+    settings: Settings,
     is_follower: bool,
     rpc: Rpc,
     census: Census,
@@ -72,7 +74,8 @@ impl Health {
         sharding: Arc<Sharding>,
     ) -> Self {
         Self {
-            is_repinning_disabled: config.disable_repinning,
+            is_repinning_disabled: parts.settings.follow(config).map(|config| config.disable_repinning),
+            settings: parts.settings.clone(),
             is_follower: config.follower_mode,
             rpc: parts.rpc.clone(),
             census: parts.census(),

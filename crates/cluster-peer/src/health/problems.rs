@@ -70,7 +70,7 @@ impl Health {
     pub(super) fn pin_problems(&self, copies: &Copies, facts: &Facts) -> Result<Vec<Problem>, ClusterError> {
         let (below, takers) = (&copies.below, self.planner.takers(&self.planner.choice(facts.clone())));
         let crowded = self.state.placements()?.into_iter().filter(|(at, _)| is_crowded(facts, &at.peers, &takers));
-        let too_few = match self.is_repinning_disabled {
+        let too_few = match *self.is_repinning_disabled.get() {
             true => {
                 "fewer copies than the minimum: peers that are down or fail are not replaced, because cluster.disable_repinning is set"
             }

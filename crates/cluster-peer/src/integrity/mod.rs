@@ -13,6 +13,7 @@ pub(crate) use damage::NOTICED;
 
 use crate::pintracker;
 use cluster_component::component::{IpfsConnector, StateRead};
+use cluster_component::config::Live;
 use cluster_component::errors::StateError;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::Clock;
@@ -60,7 +61,7 @@ pub(crate) struct Integrity {
     durable: Arc<dyn Datastore>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
-    scrub_interval: Duration,
+    scrub_interval: Live<Duration>,
     pub(crate) checks: Checks,
     /// Held while marks of damage are written, so that their count is exact.
     marking: Mutex<()>,
@@ -80,7 +81,7 @@ impl Integrity {
             durable,
             metrics: Arc::clone(&parts.metrics),
             clock: Arc::clone(&parts.clock),
-            scrub_interval: parts.scrub_interval,
+            scrub_interval: parts.scrub_interval.clone(),
             checks: Checks::default(),
             marking: Mutex::default(),
             scrub: Scrub::default(),

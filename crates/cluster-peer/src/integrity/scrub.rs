@@ -17,8 +17,10 @@ use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Cid, Pin, ScrubProgress, Timestamp, TrackerStatus};
 use futures::FutureExt;
+use futures::future::select;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -96,25 +98,23 @@ fn paced(clock: Arc<dyn Clock>, bytes_per_second: u64) -> Pace {
 impl Integrity {
     pub(crate) fn scrub_progress(&self) -> ScrubProgress {
         let mut progress = ScrubProgress::default();
-        progress.is_enabled = !self.scrub_interval.is_zero();
+        progress.is_enabled = !self.scrub_interval.get().is_zero();
         let Some(stored) = *self.scrub.stored.lock() else { return progress };
         progress.last_pass_at = stored.last.map(|(_, ended)| ended);
         progress.running_since = stored.current.map(|pass| pass.began_at);
         let pass = stored.current.or(stored.last.map(|(pass, _)| pass));
         (progress.pins, progress.bytes) = pass.map_or((0, 0), |pass| (pass.pins, pass.bytes));
         progress.is_overdue =
-            progress.is_enabled && stored.schedule(self.scrub_interval).is_overdue(self.clock.now().wall);
+            progress.is_enabled && stored.schedule(*self.scrub_interval.get()).is_overdue(self.clock.now().wall);
         progress
     }
 
-    /// Starts the scrub, unless it is switched off, and the passes out of turn.
+    /// Starts the scrub, and the passes out of turn.
     pub(super) fn start_scrubs(self: &Arc<Self>, tasks: &TaskScope) {
         let retries = Backoff::fixed(RETRY_AFTER);
         tasks.spawn_worker("tracker-trace", &self.clock, retries, Box::new(DamageSearch(Arc::clone(self))));
-        if !self.scrub_interval.is_zero() {
-            let worker = RegularScrub { integrity: Arc::clone(self), pause: Duration::ZERO };
-            tasks.spawn_worker("tracker-scrub", &self.clock, retries, Box::new(worker));
-        }
+        let worker = RegularScrub { integrity: Arc::clone(self), pause: Duration::ZERO, interval: Duration::ZERO };
+        tasks.spawn_worker("tracker-scrub", &self.clock, retries, Box::new(worker));
     }
 
     async fn trace_damage(&self) -> Result<(), ClusterError> {
@@ -133,9 +133,12 @@ impl Integrity {
     }
 
     /// Also returns how long to wait before the next call.
-    async fn scrub_if_due(&self) -> Result<(Step, Duration), ClusterError> {
+    async fn scrub_if_due(&self, interval: Duration) -> Result<(Step, Duration), ClusterError> {
+        if interval.is_zero() {
+            return Ok((Step::Skipped, WAIT_MAX));
+        }
         let stored = self.load_scrub()?;
-        let wait = stored.schedule(self.scrub_interval).wait(self.clock.now().wall);
+        let wait = stored.schedule(interval).wait(self.clock.now().wall);
         if stored.current.is_none() && !wait.is_zero() {
             return Ok((Step::Skipped, wait));
         }
@@ -143,7 +146,7 @@ impl Integrity {
         if !self.index()?.is_complete() {
             return Ok((Step::Skipped, Duration::from_secs(1)));
         }
-        self.scrub_pass(stored).await?;
+        self.scrub_pass(stored, interval).await?;
         Ok((Step::Done, PAUSE_MIN))
     }
 
@@ -167,11 +170,11 @@ impl Integrity {
         }
     }
 
-    async fn scrub_pass(&self, stored: Stored) -> Result<(), ClusterError> {
+    async fn scrub_pass(&self, stored: Stored, interval: Duration) -> Result<(), ClusterError> {
         let mut pass =
             stored.current.unwrap_or(Pass { began_at: self.clock.now().wall, after: None, pins: 0, bytes: 0 });
         self.save_scrub(Stored { current: Some(pass), ..stored });
-        let pace = self.pace_of_pass(&stored, self.scrub_interval).await?;
+        let pace = self.pace_of_pass(&stored, interval).await?;
         let reading = self.begin_pass(Arc::clone(&pace));
         let mut saved_at = self.clock.now().mono;
         loop {
@@ -258,16 +261,25 @@ fn is_refusal(error: &ConnectorError) -> bool {
 struct RegularScrub {
     integrity: Arc<Integrity>,
     pause: Duration,
+    /// That of the last step.
+    interval: Duration,
 }
 
 #[async_trait]
 impl Worker for RegularScrub {
     async fn wait(&mut self) {
-        sleep(&*self.integrity.clock, self.pause.min(WAIT_MAX)).await;
+        let changed = self.integrity.scrub_interval.differs_from(&self.interval);
+        select(pin!(sleep(&*self.integrity.clock, self.pause.min(WAIT_MAX))), pin!(changed)).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        let (step, pause) = self.integrity.scrub_if_due().await?;
+        self.interval = *self.integrity.scrub_interval.get();
+        // Order: with another interval, a pass ends, or continues at another pace.
+        let (step, pause) = tokio::select! {
+            biased;
+            () = self.integrity.scrub_interval.differs_from(&self.interval) => (Step::Skipped, Duration::ZERO),
+            done = self.integrity.scrub_if_due(self.interval) => done?,
+        };
         self.pause = pause;
         Ok(step)
     }

@@ -19,6 +19,7 @@ use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, Quota, StateRead};
+use cluster_component::config::Live;
 use cluster_component::errors::{ConnectorError, StartError, StateError, TrackerError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
@@ -83,7 +84,7 @@ pub struct Parts {
     /// Asks other peers only whether they have pinned a CID. They are asked to check it when enough of them have.
     pub statuses: AskPeer,
     /// How often all copies of this peer are checked. Zero: never.
-    pub scrub_interval: Duration,
+    pub scrub_interval: Live<Duration>,
     /// Counts checks and damage.
     pub metrics: Arc<Metrics>,
     /// The clock.

@@ -164,7 +164,8 @@ impl Planner {
     /// Whether the configuration allows pins at this peer.
     pub(crate) fn is_allowed(&self, peer: &PeerId) -> bool {
         let trusted = self.consensus.trusts(peer);
-        !(self.config.pin_only_on_trusted_peers && !trusted || self.config.pin_only_on_untrusted_peers && trusted)
+        !(self.config.get().pin_only_on_trusted_peers && !trusted
+            || self.config.get().pin_only_on_untrusted_peers && trusted)
     }
 }
 

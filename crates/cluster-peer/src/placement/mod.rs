@@ -25,6 +25,7 @@ use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::PageStream;
 use cluster_component::component::{Consensus, PeerMonitor, PinAllocator, StateRead, WantedPlacement};
+use cluster_component::config::Live;
 use cluster_component::errors::StateError;
 use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
@@ -37,7 +38,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Chooses the peers for new pins, and moves the copies of existing ones.
 pub(crate) struct Planner {
-    config: ClusterConfig,
+    config: Live<ClusterConfig>,
     roster: Arc<Roster>,
     rpc: Rpc,
     census: Census,
@@ -59,7 +60,7 @@ pub(crate) struct Planner {
 impl Planner {
     pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>) -> Self {
         Self {
-            config: config.clone(),
+            config: parts.settings.follow(config),
             roster,
             // Peers that do not answer lose their pins, so each gets the whole timeout.
             rpc: parts.rpc.patient(),

@@ -64,6 +64,7 @@ struct Repairs {
 struct Seen {
     present: Facts,
     lost: usize,
+    repins: bool,
     /// The pins of draining peers. These can get more, from members that have not heard of the drain.
     draining_pins: u64,
 }
@@ -81,14 +82,14 @@ struct Done {
 impl Planner {
     /// Starts the repairs. A follower makes none.
     pub(crate) fn start_repairs(self: &Arc<Self>, tasks: &TaskScope) {
-        if self.config.follower_mode {
+        if self.config.get().follower_mode {
             return;
         }
         let repairs = Repairs {
             planner: Arc::clone(self),
             seen: Seen::default(),
             next_pass: Duration::ZERO,
-            backoff: Backoff::new(LOOKED_EVERY, self.config.state_sync_interval.get()),
+            backoff: Backoff::new(LOOKED_EVERY, self.config.get().state_sync_interval.get()),
             left_to_others: 0,
             asked_at: self.clock.now().mono,
             round: 0,
@@ -133,8 +134,13 @@ impl Repairs {
         let Planner { roster, config, .. } = &*planner;
         let present = roster.facts_of_present().await?;
         roster.note_times(&present);
-        let seen = Seen { present, lost: roster.lost(), draining_pins: self.planner.allocated_to(&roster.draining())? };
-        let is_new = (&seen.present, seen.lost) != (&self.seen.present, self.seen.lost);
+        let seen = Seen {
+            present,
+            repins: !config.get().disable_repinning,
+            lost: roster.lost(),
+            draining_pins: self.planner.allocated_to(&roster.draining())?,
+        };
+        let is_new = (&seen.present, seen.lost, seen.repins) != (&self.seen.present, self.seen.lost, self.seen.repins);
         let has_unplaced = self.planner.has_unplaced.swap(false, Ordering::Relaxed);
         if is_new || has_unplaced || seen.draining_pins > self.seen.draining_pins {
             self.next_pass = Duration::ZERO;
@@ -151,7 +157,7 @@ impl Repairs {
         self.left_to_others = if done.of_others > 0 { self.left_to_others + 1 } else { 0 };
         let pause = if done.stuck + done.of_others == 0 {
             self.backoff.reset();
-            config.state_sync_interval.get()
+            config.get().state_sync_interval.get()
         } else {
             // The peers that could take the pins may not have published their metrics yet.
             self.backoff.next_pause()
@@ -170,7 +176,7 @@ impl Repairs {
     /// they are asked often, and also without repinning.
     fn next_failures(&self) -> Option<Duration> {
         let Planner { roster, config, .. } = &*self.planner;
-        let usual = (!config.disable_repinning).then(|| config.state_sync_interval.get());
+        let usual = (!config.get().disable_repinning).then(|| config.get().state_sync_interval.get());
         let every = usual.into_iter().chain((!roster.draining().is_empty()).then_some(DRAINED_EVERY)).min()?;
         self.majority.map(|_| self.asked_at + every)
     }
@@ -191,14 +197,14 @@ impl Repairs {
             (now, false)
         });
         *is_current = *is_current
-            || now >= *since + planner.config.monitor_ping_interval.get() * PINGS_TO_CATCH_UP
+            || now >= *since + planner.config.get().monitor_ping_interval.get() * PINGS_TO_CATCH_UP
             || planner.has_majority(|peer| planner.has_same_pinset(peer)).await?;
         Ok(*is_current && !planner.consensus.is_catching_up())
     }
 
     async fn pass(&mut self) -> Result<Done, ClusterError> {
         let planner = &*Arc::clone(&self.planner);
-        let repins = !planner.config.disable_repinning;
+        let repins = !planner.config.get().disable_repinning;
         let mut facts = planner.roster.facts().await?;
         let mut done = Done::default();
         let actors = self.actors(&facts).await?;

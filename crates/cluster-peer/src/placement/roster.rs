@@ -4,6 +4,7 @@
 use super::ping::Heard;
 use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::component::{Consensus, Leadership, PeerMonitor, StateRead};
+use cluster_component::config::Live;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::blocking;
@@ -39,7 +40,7 @@ pub(crate) struct Roster {
     /// The metrics that name the site of a peer.
     tags: Vec<MetricName>,
     /// How long a peer is down before it is lost. `None`: never.
-    delay: Option<Duration>,
+    delay: Live<Option<Duration>>,
     /// The same at least, for a peer that has not been up since this one started: after a restart of the whole cluster,
     /// some peers come minutes later.
     delay_after_start: Duration,
@@ -82,7 +83,7 @@ struct Row {
 #[derive(Debug, Clone, Copy)]
 enum Since {
     Up(Duration),
-    Down { lost_at: Duration },
+    Down { since: Duration, awaited_until: Duration },
 }
 
 /// The members that can change the pinset.
@@ -127,7 +128,7 @@ impl Roster {
             clock: Arc::clone(&parts.clock),
             is_draining,
             tags: parts.allocator.needs().iter().filter(|name| name.starts_with("tag:")).cloned().collect(),
-            delay: (!config.disable_repinning).then(|| config.repinning_delay.get()),
+            delay: parts.settings.follow(config).map(|it| (!it.disable_repinning).then(|| it.repinning_delay.get())),
             delay_after_start: config.state_sync_interval.get(),
             pings: Mutex::default(),
             rows: Mutex::default(),
@@ -290,8 +291,8 @@ impl Roster {
         self.note_times(&facts);
         let (now, mut since) = (self.clock.now().mono, self.since.lock());
         since.retain(|peer, _| facts.members.contains_key(peer));
-        for (peer, member) in facts.members.iter_mut().filter(|_| self.delay.is_some()) {
-            if matches!(since.get(peer), Some(Since::Down { lost_at }) if *lost_at <= now) {
+        for (peer, member) in facts.members.iter_mut().filter(|_| self.delay.get().is_some()) {
+            if since.get(peer).is_some_and(|since| self.is_overdue(*since, now)) {
                 member.reach = Reach::Lost;
                 self.rows.lock().known.entry(*peer).and_modify(|row| row.was_lost = true);
             }
@@ -301,13 +302,14 @@ impl Roster {
 
     /// Notes which peers have come up or gone down. Call it every few seconds.
     pub(super) fn note_times(&self, facts: &Facts) {
-        let (now, delay, mut since) = (self.clock.now().mono, self.delay.unwrap_or_default(), self.since.lock());
+        let now = self.clock.now().mono;
+        let mut since = self.since.lock();
         for peer in facts.members.keys() {
-            since.entry(*peer).or_insert(Since::Down { lost_at: now + delay.max(self.delay_after_start) });
+            since.entry(*peer).or_insert(Since::Down { since: now, awaited_until: now + self.delay_after_start });
         }
         for (peer, since) in since.iter_mut() {
             *since = match (*since, facts.of(peer).reach == Reach::Up) {
-                (Since::Up(_), false) => Since::Down { lost_at: now + delay },
+                (Since::Up(_), false) => Since::Down { since: now, awaited_until: now },
                 (Since::Down { .. }, true) => Since::Up(now),
                 (same, _) => same,
             };
@@ -316,10 +318,9 @@ impl Roster {
 
     /// Gives the peers that are down the whole delay again. They may have been out of reach only for this peer.
     pub(super) fn wait_again(&self) {
-        let until = self.clock.now().mono + self.delay.unwrap_or_default();
         for since in self.since.lock().values_mut() {
-            if let Since::Down { lost_at } = since {
-                *lost_at = until.max(*lost_at);
+            if let Since::Down { since, .. } = since {
+                *since = self.clock.now().mono;
             }
         }
     }
@@ -327,13 +328,19 @@ impl Roster {
     /// How many peers have been down for the delay.
     pub(super) fn lost(&self) -> usize {
         let now = self.clock.now().mono;
-        self.since.lock().values().filter(|since| matches!(since, Since::Down { lost_at } if *lost_at <= now)).count()
+        self.since.lock().values().filter(|since| self.is_overdue(**since, now)).count()
+    }
+
+    /// By the present delay, so that an operator can raise it while a peer is down.
+    fn is_overdue(&self, state: Since, now: Duration) -> bool {
+        let delay = self.delay.get().unwrap_or_default();
+        matches!(state, Since::Down { since, awaited_until } if now >= awaited_until.max(since + delay))
     }
 
     /// Whether a peer has been up for the delay, so that its errors are not those of a restart.
     pub(super) fn is_steady(&self, peer: &PeerId) -> bool {
         let (now, since) = (self.clock.now().mono, self.since.lock().get(peer).copied());
-        matches!((since, self.delay), (Some(Since::Up(since)), Some(delay)) if now >= since + delay)
+        matches!((since, *self.delay.get()), (Some(Since::Up(since)), Some(delay)) if now >= since + delay)
     }
 
     /// The members that were lost and are up again, until [`settle`](Self::settle) is called for them.

@@ -54,7 +54,7 @@ impl World {
             others: answering(CopyState::Confirmed),
             statuses: answering(CopyState::Confirmed),
             quota: None,
-            scrub_interval: std::time::Duration::ZERO,
+            scrub_interval: std::time::Duration::ZERO.into(),
             metrics: Arc::default(),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
             entropy,
@@ -82,6 +82,7 @@ impl World {
             network: port,
             store: Arc::new(MemoryStore::new()),
             tracer: Tracer::default(),
+            settings: Default::default(),
             configured_users: Default::default(),
         };
         let cluster = Arc::new(MainCluster::new(ClusterConfig::default(), parts));

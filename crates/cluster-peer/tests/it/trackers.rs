@@ -70,7 +70,7 @@ impl World {
             others: Arc::clone(&self.others),
             statuses: Arc::clone(&self.others),
             quota: None,
-            scrub_interval: Duration::ZERO,
+            scrub_interval: Duration::ZERO.into(),
             metrics: Arc::default(),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Box::new(NoChance),

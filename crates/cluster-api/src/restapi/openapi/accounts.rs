@@ -1,4 +1,4 @@
-//! The objects about users, space and the trash.
+//! The objects about users, settings, space and the trash.
 
 use serde_json::{Value, json};
 
@@ -19,6 +19,12 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
     schemas["Usage"] = object(json!({
         "user": text, "pins": number, "bytes": number, "pins_without_size": number, "quota_bytes": quota, "quota_pins": quota,
     }));
+    let members = json!({"type": "array", "items": object(json!({"peer": text, "peername": text, "value": {}}))});
+    let setting = object(json!({
+        "key": text, "group": text, "value": {}, "is_secret": flag, "origin": {"enum": ["cluster", "peer", "default"]},
+        "differs": members,
+    }));
+    schemas["Settings"] = object(json!({"settings": {"type": "array", "items": setting}, "unanswered": members}));
     let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});
     schemas["Space"] = json!({"type": "object", "additionalProperties": space});
     schemas["Pin"]["properties"]["size_bytes"] =

@@ -47,6 +47,9 @@ fn row(route: Route) -> Row {
         Route::BackupPrune => ("Remove old backups", Lines("BackupReport")),
         Route::BackupRestore => ("Restore pins with their content from a backup", Lines("BackupReport")),
         Route::Users => ("List the users of the cluster", Array("User")),
+        Route::Settings => ("List the settings of the cluster, and the members that differ", One("Settings")),
+        Route::Setting => ("Get one setting of the cluster", One("Settings")),
+        Route::SettingsChange => ("Change settings at all peers", One("Settings")),
         Route::UserAdd => ("Add a user to the cluster", One("User")),
         Route::UserSet => ("Change the given fields of a user", One("User")),
         Route::UserRemove => ("Remove a user and their tokens. Their pins stay", Nothing),
@@ -209,6 +212,11 @@ fn operation(route: Route, path: &str) -> Value {
         Route::PinList | Route::UnpinList => {
             operation["requestBody"] =
                 json!({"required": true, "content": content("text/plain", json!({"type": "string"}))});
+        }
+        Route::SettingsChange => {
+            let change =
+                json!({"type": "object", "description": "The new values by their keys. `null` removes a setting"});
+            operation["requestBody"] = json!({"required": true, "content": content("application/json", change)});
         }
         Route::UserAdd | Route::UserSet | Route::Password => {
             operation["requestBody"] = json!({"content": content("application/json", schema("UserChange"))});

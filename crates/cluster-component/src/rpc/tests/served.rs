@@ -19,6 +19,7 @@ use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
+use cluster_types::settings::{SettingsChange, SettingsReport, UsedValues};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
 use cluster_types::{
@@ -91,6 +92,7 @@ impl Played {
             members: Arc::clone(self) as _,
             copies: Arc::clone(self) as _,
             reports: Arc::clone(self) as _,
+            settings: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(self) as _,
             tracker: Arc::clone(self) as _,
@@ -225,6 +227,13 @@ component! {
     later wait_for(Fact) -> Answer<()>;
     later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
     later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Removed>>>;
+}
+
+component! {
+    SharedSettings {}
+    later settings(Option<String>) -> Answer<SettingsReport>;
+    later change_settings(SettingsChange) -> Answer<SettingsReport>;
+    later used_settings(PeerId) -> Answer<UsedValues>;
 }
 
 component! {

@@ -6,7 +6,7 @@ use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::sleep;
+use cluster_component::ports::in_time;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
@@ -130,7 +130,9 @@ struct Lookups(Arc<MainCluster>);
 #[async_trait]
 impl Worker for Lookups {
     async fn wait(&mut self) {
-        sleep(&*self.0.parts.clock, self.0.config.follow_interval.get()).await;
+        let policy = self.0.policy.get();
+        let _either =
+            in_time(&*self.0.parts.clock, policy.follow_interval.get(), self.0.policy.differs_from(&policy)).await;
     }
 
     /// The error of a name is kept with it, and does not affect the others.

@@ -99,7 +99,7 @@ impl MainCluster {
     fn checked_part(&self, existing: Option<&Pin>, pin: Pin) -> Result<Pin, ClusterError> {
         self.parts.connector.check_allowed(&pin.cid)?;
         let existing = existing.filter(|existing| existing.kind != PinType::Data);
-        pinset::prepare(pin, existing, self.config.default_factors(), Timestamp::ZERO).map_err(invalid)
+        pinset::prepare(pin, existing, self.policy.get().default_factors(), Timestamp::ZERO).map_err(invalid)
     }
 
     /// Makes the parts follow a root that was just logged, and returns their pins.

@@ -158,7 +158,7 @@ impl CatchingUp {
     /// content one that has never arrived.
     fn left_over(&self, records: impl IntoIterator<Item = (Cid, String)>) -> Result<Vec<(Cid, String)>, ClusterError> {
         let cluster = &*self.cluster;
-        let has_trash = cluster.feed.is_open() && !cluster.config.trash_retention.get().is_zero();
+        let has_trash = cluster.feed.is_open() && !cluster.policy.get().trash_retention.get().is_zero();
         let replaced = BTreeSet::from_iter(cluster.replacements()?.pairs().map(|(_, old)| old));
         blocking(|| {
             let mut left = Vec::new();

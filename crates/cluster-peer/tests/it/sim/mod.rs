@@ -28,6 +28,7 @@ mod raft;
 mod replacements;
 mod requests;
 mod scenarios;
+mod settings;
 mod shards;
 mod sizes;
 mod trash;

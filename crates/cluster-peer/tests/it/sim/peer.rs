@@ -6,6 +6,7 @@ use crate::answers::{answering, at_their_word};
 use cluster_component::component::{
     Adder, Component, Consensus, GcRootsPort, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
+use cluster_component::config::Settings;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks, Network, PubSub};
 use cluster_component::rpc::{MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::TaskScope;
@@ -133,6 +134,7 @@ pub(super) struct Peer {
 
 /// A peer that is running.
 struct Running {
+    settings: Settings,
     group: Group,
     tasks: TaskScope,
     rpc: Rpc,
@@ -289,6 +291,10 @@ impl Peer {
         scheduler.spawner(self.running.as_ref().expect("it runs").group).spawn("request", Box::pin(request));
     }
 
+    pub(super) fn settings(&self) -> &Settings {
+        &self.running.as_ref().expect("it runs").settings
+    }
+
     /// For calls to other peers; `None` if the peer is not running.
     pub(super) fn rpc(&self) -> Option<Rpc> {
         self.running.as_ref().map(|running| running.rpc.clone())
@@ -309,6 +315,7 @@ impl Peer {
             Some(config) => self.raft(config, &rpc, ground),
             None => self.crdt(&port, Arc::clone(&monitor), &rpc, ground),
         };
+        let settings = Settings::default();
         let gc_roots = GcRootsPort::default();
         let node = self.node.as_mut().map(|node| {
             let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
@@ -318,7 +325,12 @@ impl Peer {
                 rpc: rpc.clone(),
                 gc_roots: (!self.setup.heedless).then(|| gc_roots.clone()),
             });
-            node.open(cluster_embedded::Parts { exchange: Some(Arc::clone(&port) as _), wanted, ..alone })
+            node.open(cluster_embedded::Parts {
+                exchange: Some(Arc::clone(&port) as _),
+                wanted,
+                settings: settings.clone(),
+                ..alone
+            })
         });
         let connector: Arc<dyn IpfsConnector> = match &node {
             Some(node) => Arc::clone(node) as _,
@@ -363,7 +375,7 @@ impl Peer {
                 false => census.asker(Question::Status),
             },
             quota: Some(Arc::clone(&sizes) as _),
-            scrub_interval: self.cluster_config().scrub_interval.get(),
+            scrub_interval: settings.follow(&self.cluster_config()).map(|config| config.scrub_interval.get()),
             metrics: Arc::default(),
             clock: Arc::clone(&clock),
             entropy: Box::new(Chance::new(ground.chance.next())),
@@ -390,6 +402,7 @@ impl Peer {
             network: port as Arc<dyn Network>,
             store: Arc::clone(&self.store) as Arc<dyn Datastore>,
             tracer: Tracer::default(),
+            settings: settings.clone(),
             configured_users: [CONFIGURED_USER.to_owned()].into(),
         };
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
@@ -408,7 +421,8 @@ impl Peer {
             let (consensus, me) = (Arc::clone(&consensus), self.id);
             tasks.spawn_until_stopped("join", async move { drop(consensus.add_peer(me).await) });
         }
-        self.running = Some(Running { group, tasks, rpc, cluster, consensus, tracker, connector, components });
+        self.running =
+            Some(Running { group, tasks, rpc, cluster, consensus, tracker, connector, settings, components });
     }
 
     fn cluster_config(&self) -> ClusterConfig {

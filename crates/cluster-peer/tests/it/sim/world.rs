@@ -55,6 +55,7 @@ pub(super) struct World {
     peers: Vec<Peer>,
     clients: Clients,
     name: Name,
+    settings: super::settings::Changes,
     /// An export from some moment, which is imported at the end.
     export: Option<Vec<Requests>>,
     /// What the daemon of the first peer held when that imported. It stays until a garbage collection at which all earlier
@@ -119,6 +120,7 @@ impl World {
             peers,
             clients,
             name,
+            settings: Default::default(),
             export: None,
             held_at_import: None,
             embeds,
@@ -216,6 +218,7 @@ impl World {
             4 if self.peers[number].is_up() && self.kind == Kind::Crdt && self.chance.one_in(4) => {
                 self.export = Some(self.peers[number].export());
             }
+            6 => self.settings.call(&self.scheduler, &self.peers, number),
             5 if self.planted == Planted::LostShard && self.peers[number].is_up() => {
                 let consensus = self.peers[number].consensus();
                 let mut pins = self.peers[number].export().into_iter().filter_map(|requests| requests.pin());
@@ -247,6 +250,7 @@ impl World {
             false => view.check_healed()?,
         }
         self.peers.iter().try_for_each(Peer::check_derived)?;
+        self.settings.check(self.rules(), &self.peers)?;
         let exports: Vec<_> = self.peers.iter().filter(|peer| peer.is_up()).map(Peer::export).collect();
         if exports.iter().any(|export| *export != exports[0]) {
             return Err("the peers have the same pins, but different requests".into());

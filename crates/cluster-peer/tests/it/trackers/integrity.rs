@@ -212,8 +212,8 @@ async fn no_peer_reads_its_copy_while_too_few_have_one() {
 }
 
 const SCRUBBING: [fn(Parts) -> TrackerComponent; 2] = [
-    |parts| on_disk(Parts { scrub_interval: Duration::from_secs(60), ..parts }),
-    |parts| in_memory(Parts { scrub_interval: Duration::from_secs(60), ..parts }),
+    |parts| on_disk(Parts { scrub_interval: Duration::from_secs(60).into(), ..parts }),
+    |parts| in_memory(Parts { scrub_interval: Duration::from_secs(60).into(), ..parts }),
 ];
 
 #[tokio::test]

@@ -1,0 +1,143 @@
+//! Loads the records of the [`Settings`], changes them, and compares the values that the members use.
+
+use super::MainCluster;
+use crate::pinlog::Change;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
+use cluster_component::component::{Basis, SharedSettings};
+use cluster_component::config::Settings;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::rpc::{Cluster as ClusterRpc, Target};
+use cluster_component::tasks::{TaskScope, blocking};
+use cluster_component::worker::{Step, Worker};
+use cluster_types::settings::{MemberValue, SettingsChange, SettingsReport, UsedValues};
+use cluster_types::{Edit, PeerId, Requests};
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the records are read. A peer that changes them also has the others read them at once.
+const LOADED_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a member waits for the changes of the one that asks, and how long that waits for the answer.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(3);
+const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+
+const SILENT: &str = "it does not answer, and takes the settings when it is back";
+const UNABLE: &str = "it uses only its service.json: it is a Go peer or an earlier build, or does not trust this peer";
+
+#[async_trait]
+impl SharedSettings for MainCluster {
+    async fn settings(&self, key: Option<String>) -> Result<SettingsReport, ClusterError> {
+        let key = key.map(|typed| self.parts.settings.find(&typed)).transpose().map_err(ClusterError::Invalid)?;
+        let mut report = self.compare_settings().await?;
+        report.settings.retain(|setting| key.as_ref().is_none_or(|key| setting.key == *key));
+        Ok(report)
+    }
+
+    async fn change_settings(&self, change: SettingsChange) -> Result<SettingsReport, ClusterError> {
+        // With crdt, a change that has not seen the earlier ones can lose against them.
+        self.wait_while(Self::awaits_pinset).await?;
+        self.parts.consensus.wait_for_sync().await?;
+        let decide = async |[]: [Requests; 0]| {
+            let records = blocking(|| self.state.records(Settings::PREFIX))?;
+            let (edits, keys) = self.parts.settings.edits(&change, &records).map_err(ClusterError::Invalid)?;
+            let mut decided = Change::none(keys);
+            decided.add_records(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect());
+            decided.add_basis(Basis::of_records(Settings::PREFIX, &records));
+            Ok(decided)
+        };
+        let keys = self.pin_log.change_all([], &["the settings"], decide).await?;
+        self.parts.consensus.wait_for_sync().await?;
+        let mut report = self.compare_settings().await?;
+        report.settings.retain(|setting| keys.contains(&setting.key));
+        Ok(report)
+    }
+
+    async fn used_settings(&self, asker: PeerId) -> Result<UsedValues, ClusterError> {
+        let consensus = &self.parts.consensus;
+        let catching_up = async { (consensus.wait_for_sync().await, consensus.catch_up_with(asker).await) };
+        let _the_values_show_it = in_time(&*self.parts.clock, CAUGHT_UP_WITHIN, catching_up).await;
+        self.load_settings()?;
+        Ok(self.parts.settings.used())
+    }
+}
+
+impl MainCluster {
+    /// Makes the components use the settings that this peer has received. A follower decides for itself.
+    pub(super) fn load_settings(&self) -> Result<(), ClusterError> {
+        blocking(|| {
+            let _in_the_order_of_reading = self.loading_settings.lock();
+            if !self.config.follower_mode && self.parts.settings.load(self.state.records(Settings::PREFIX)?) {
+                tracing::info!(
+                    "loaded the settings of the cluster, which win over service.json: see `ipfs-cluster-ctl config ls`"
+                );
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn start_loading_settings(self: &Arc<Self>, tasks: &TaskScope) {
+        let _the_worker_reports_it = self.load_settings();
+        let retries = Backoff::new(LOADED_EVERY, 30 * LOADED_EVERY);
+        tasks.spawn_worker("cluster-settings", &self.parts.clock, retries, Box::new(Loading(Arc::clone(self))));
+    }
+
+    /// A machine that joins has the defaults for all that is only in the files of the others.
+    pub(super) async fn warn_of_other_settings(&self) {
+        if self.config.follower_mode || self.wait_while(Self::awaits_pinset).await.is_err() {
+            return;
+        }
+        let Ok(report) = self.compare_settings().await else { return };
+        let keys = Vec::from_iter(report.settings.iter().filter(|it| !it.differs.is_empty()).map(|it| it.key.as_str()));
+        if !keys.is_empty() {
+            tracing::warn!(
+                "this peer has other settings than some members, for {}: compare them with `ipfs-cluster-ctl config ls`, and \
+                 set them for all with `config set`",
+                keys.join(", ")
+            );
+        }
+    }
+
+    async fn compare_settings(&self) -> Result<SettingsReport, ClusterError> {
+        let mut members = self.roster.voters().await?;
+        members.remove(&self.parts.rpc.me());
+        let answers = join_all(members.iter().map(|peer| self.settings_at(*peer))).await;
+        self.load_settings()?;
+        let mut report = SettingsReport::default();
+        report.settings = self.parts.settings.list();
+        for (peer, answer) in members.into_iter().zip(answers) {
+            let with = |value| MemberValue::new(peer, self.roster.name_of(&peer), value);
+            let used = answer.inspect_err(|reason| report.unanswered.push(with((*reason).into()))).unwrap_or_default();
+            for setting in &mut report.settings {
+                let value = used.values.get(&setting.key).and_then(|json| serde_json::from_str(json).ok());
+                setting.differs.extend(value.filter(|value| *value != setting.value).map(with));
+            }
+        }
+        Ok(report)
+    }
+
+    async fn settings_at(&self, peer: PeerId) -> Result<UsedValues, &'static str> {
+        let asking = self.parts.rpc.call::<ClusterRpc::UsedSettings>(Target::Peer(peer), self.parts.rpc.me());
+        let answer = in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await.ok_or(SILENT)?;
+        answer.map_err(|error| if error.is_unknown_call() { UNABLE } else { SILENT })
+    }
+}
+
+struct Loading(Arc<MainCluster>);
+
+#[async_trait]
+impl Worker for Loading {
+    async fn wait(&mut self) {
+        sleep(&*self.0.parts.clock, LOADED_EVERY).await;
+    }
+
+    async fn step(&mut self) -> Result<Step, ClusterError> {
+        self.0.load_settings().map(|()| Step::Done)
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot read the settings of the cluster, retrying");
+    }
+}
