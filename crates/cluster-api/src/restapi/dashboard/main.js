@@ -9,6 +9,7 @@ import { overview } from "./overview.js";
 import { peers } from "./peers.js";
 import { pins } from "./pins.js";
 import { routes } from "./routes.js";
+import { settings } from "./settings.js";
 import { trash } from "./trash.js";
 import { users } from "./users.js";
 
@@ -20,7 +21,7 @@ let progressTimer = 0;
 /** The pages that the visitor can use. Any other address shows the first. */
 function menu() {
   const { tenant, user } = cluster.session;
-  return { ...(tenant ? { files: pins } : { overview, pins, peers }), ...(can("pin") && { add }), trash, activity, ...(can("admin") && { users }), ...(user && { account }) };
+  return { ...(tenant ? { files: pins } : { overview, pins, peers }), ...(can("pin") && { add }), trash, activity, ...(can("admin") && { users, settings }), ...(user && { account }) };
 }
 
 function navigate() {

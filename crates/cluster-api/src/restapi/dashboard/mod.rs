@@ -37,6 +37,7 @@ const FILES: &[(&str, &str)] = &[
     ("restore.js", include_str!("restore.js")),
     ("routes.js", include_str!("routes.js")),
     ("selection.js", include_str!("selection.js")),
+    ("settings.js", include_str!("settings.js")),
     ("status.js", include_str!("status.js")),
     ("trash.js", include_str!("trash.js")),
     ("usage.js", include_str!("usage.js")),

@@ -51,3 +51,6 @@ type Outcome = Named & { error?: string };
 type Restored = Outcome & { content: string; was_expired: boolean };
 type Change = { type: string; timestamp: string; cid?: string; peer?: string; name?: string; detail?: string; user?: string; token?: string; owner?: string };
 type Operation = { summary: string; parameters: { name: string; description?: string }[]; requestBody?: object; "x-role": string | null; "x-tenants": boolean };
+type MemberValue = Peer & { value: unknown };
+type Setting = { key: string; group: string; value: unknown; is_secret: boolean; origin: string; differs: MemberValue[] };
+type SettingsReport = { settings: Setting[]; unanswered: MemberValue[] };
