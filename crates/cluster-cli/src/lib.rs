@@ -4,6 +4,7 @@
 
 pub mod args;
 pub mod pages;
+pub mod pairs;
 pub mod pipe;
 pub mod progress;
 pub mod terminal;

@@ -21,6 +21,7 @@ mod owner;
 mod pin_change;
 pub mod pinning_service;
 mod search;
+mod settings;
 mod stream;
 mod tokens;
 mod transport;

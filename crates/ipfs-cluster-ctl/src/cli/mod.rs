@@ -1,6 +1,7 @@
 //! The command line, as users type it: names, aliases and defaults of the reference.
 
 mod backup;
+mod config;
 mod content;
 mod pin_import;
 mod pin_set;
@@ -9,6 +10,7 @@ mod trash;
 mod user;
 
 pub(crate) use self::backup::{Backup, BackupRestore};
+pub(crate) use self::config::Config;
 pub(crate) use self::content::{Get, Source};
 pub(crate) use self::pin_import::PinImport;
 pub(crate) use self::pin_set::{PinSet, Where};
@@ -198,6 +200,9 @@ pub(crate) enum Command {
     /// Add, list, change and remove the users of the cluster
     #[command(subcommand, arg_required_else_help = true)]
     User(User),
+    /// List and change the settings that all peers share
+    #[command(subcommand, arg_required_else_help = true)]
+    Config(Config),
     /// Show what uses the space of each peer, and the largest pins
     Du,
     /// Show the pins, bytes and quotas of each user

@@ -3,6 +3,7 @@
 mod add;
 mod backup;
 mod bulk;
+mod config;
 mod content;
 mod dry_run;
 mod gc;
@@ -103,6 +104,7 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Token(args) => token::run(context, args).await?,
         Command::User(args) => user::run(context, args).await?,
         Command::Backup(args) => backup::run(context, args).await?,
+        Command::Config(args) => config::run(context, args).await?,
         Command::Du => client.space_report().await?.show(*encoding),
         Command::Usage { name } => user::usage(context, name).await?,
         Command::Health { command: None } => health::cluster(context).await?,

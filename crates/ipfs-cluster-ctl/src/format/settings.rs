@@ -1,0 +1,56 @@
+//! The text of `config`.
+
+use super::Text;
+use super::text::one_line;
+use super::users::table;
+use cluster_types::settings::{MemberValue, Setting, SettingsReport};
+use serde_json::{Value, json};
+
+impl Text for SettingsReport {
+    fn text(&self) -> String {
+        let line = |setting: &Setting| {
+            let others = setting.differs.iter().map(|other| format!(" | at {}: {}", name(other), bare(&other.value)));
+            one_line(&format!(
+                "{} | {} | {}{}",
+                setting.key,
+                bare(&setting.value),
+                origin(setting),
+                String::from_iter(others)
+            ))
+        };
+        self.settings.iter().map(line).collect()
+    }
+
+    fn fitted(&self, _columns: usize) -> String {
+        let rows = self.settings.iter().flat_map(|setting| {
+            let others = setting
+                .differs
+                .iter()
+                .map(|other| [format!("  at {}", name(other)), "differs".into(), bare(&other.value)]);
+            [[setting.key.clone(), origin(setting), bare(&setting.value)]].into_iter().chain(others)
+        });
+        table(["KEY", "ORIGIN", "VALUE"], rows)
+    }
+}
+
+/// The value, in a form that `config set` takes.
+pub(crate) fn value_line(setting: &Setting) -> String {
+    one_line(&bare(&setting.value))
+}
+
+/// A line for each member whose values are not known.
+pub(crate) fn warnings(report: &SettingsReport) -> String {
+    report.unanswered.iter().map(|it| one_line(&format!("warning: peer {}: {}", name(it), bare(&it.value)))).collect()
+}
+
+fn origin(setting: &Setting) -> String {
+    bare(&json!(setting.origin))
+}
+
+fn name(member: &MemberValue) -> String {
+    if member.peername.is_empty() { member.peer.to_string() } else { member.peername.clone() }
+}
+
+fn bare(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
