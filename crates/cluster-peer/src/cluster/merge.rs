@@ -145,9 +145,7 @@ impl Merge {
         } else if self.lists_unanswered && !self.failed.contains_key(&peer) {
             let last = self.last.clone();
             let rest = move |page: Vec<PinInfo>| page.into_iter().filter(|info| info.cid.sort_key() > last).collect();
-            // The cluster does not rely on the copies of followers.
-            let pins = self.cluster.held_by_missing(peer, self.cluster.roster.is_voter(&peer));
-            self.sources.push(Source::ordered(peer, pins.map_ok(rest).boxed()));
+            self.sources.push(Source::ordered(peer, self.cluster.held_by_missing(peer).map_ok(rest).boxed()));
         }
         self.failed.insert(peer, error);
     }

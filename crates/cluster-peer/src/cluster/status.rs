@@ -193,18 +193,17 @@ impl MainCluster {
         }
         let mut absent = self.roster.allocated()?;
         absent.retain(|peer| !asked.contains(peer));
-        Ok(absent.into_iter().map(|peer| (peer, self.held_by_missing(peer, false))).collect())
+        Ok(absent.into_iter().map(|peer| (peer, self.held_by_missing(peer))).collect())
     }
 
-    /// The pins that are allocated to a peer, as errors. `with_common`: also those for every peer.
-    pub(super) fn held_by_missing(self: &Arc<Self>, peer: PeerId, with_common: bool) -> PageStream<PinInfo, RpcError> {
+    /// The pins that are allocated to a peer, as errors.
+    pub(super) fn held_by_missing(self: &Arc<Self>, peer: PeerId) -> PageStream<PinInfo, RpcError> {
         let (this, now) = (Arc::clone(self), self.parts.clock.now().wall);
         let entry = move |pin: Pin| {
             let error = "the peer that should hold the pin is missing: start it, or remove it from the cluster";
             this.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, error)
         };
-        let pins = Arc::clone(&self.state)
-            .placed(Arc::new(move |at| at.peers.contains(&peer) || with_common && at.is_everywhere()));
+        let pins = Arc::clone(&self.state).placed(Arc::new(move |placement| placement.peers.contains(&peer)));
         pins.map(move |page| Ok(page?.into_iter().map(&entry).collect())).boxed()
     }
 

@@ -261,18 +261,6 @@ fn the_pins_of_a_member_that_has_just_crashed_are_listed_as_errors() {
 }
 
 #[test]
-fn a_pin_for_every_peer_is_listed_as_an_error_while_a_member_does_not_answer() {
-    let mut cluster = Cluster::of(3, &setup(-1, -1));
-    cluster.pin(0, 1);
-    cluster.run(5);
-    cluster.crash(2);
-
-    let failed = cluster.ask(0, |c| c.status_all(TrackerStatus::ERROR).try_concat()).expect("a list");
-
-    assert_eq!(Vec::from_iter(failed.iter().flat_map(|status| status.peer_map.keys())), [&cluster.id(2)]);
-}
-
-#[test]
 fn a_check_of_a_pin_for_every_peer_fails_at_a_missing_member() {
     let mut cluster = Cluster::of(3, &setup(-1, -1));
     cluster.pin(0, 1);
