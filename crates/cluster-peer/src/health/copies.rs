@@ -78,12 +78,18 @@ impl Health {
         let mut copies = Copies { below: self.count_by_allocations(facts)?, ..Copies::default() };
         self.examine_oldest(&mut copies.below, facts).await?;
         // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait
-        // for that.
+        // for that. Nor must very many pins that are queued, or at a member that is down, hide one that has failed.
         let mut all = copies.clone();
         if self.examine_pins(&mut all, facts, FAILED | ON_ITS_WAY, Some(QUEUED_WAIT_MAX)).await? {
             return Ok(all);
         }
-        self.examine_pins(&mut copies, facts, FAILED | TrackerStatus::PINNING, None).await?;
+        self.examine_pins(
+            &mut copies,
+            facts,
+            TrackerStatus(FAILED.0 & !TrackerStatus::CLUSTER_ERROR.0) | TrackerStatus::PINNING,
+            None,
+        )
+        .await?;
         Ok(Copies { is_partial: true, ..copies })
     }
 
@@ -107,7 +113,7 @@ impl Health {
         Ok(())
     }
 
-    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list pauses
+    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list is too long, or pauses
     /// for longer than `pause_max`.
     async fn examine_pins(
         &self,
@@ -123,8 +129,7 @@ impl Health {
             let Some(page) = in_time(&*self.clock, pause_max, pages.next()).await else { return Ok(false) };
             let Some(mut page) = page.transpose()? else { return Ok(true) };
             if examined >= PINS_MAX {
-                copies.is_partial = true;
-                return Ok(true);
+                return Ok(false);
             }
             examined += page.len();
             self.remove_held_direct_pins(&mut page).await;
