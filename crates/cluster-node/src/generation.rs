@@ -1,5 +1,5 @@
-//! Recognizes a datastore in an older state, such as a snapshot, at a peer with an IPFS daemon. The embedded node does that by its
-//! blocks.
+//! Recognizes a datastore in an older state, such as a snapshot. The embedded node also does that by its blocks, but a renewal
+//! writes none.
 //!
 //! A number grows after the pinset has changed. It is durable in the datastore first, and then in a file of the peer's folder. So
 //! only a datastore that has lost changes is behind that file.
@@ -13,8 +13,10 @@ use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::blocking;
 use cluster_types::PinsetDigest;
-use cluster_types::store::{Datastore, StoreError, StoredValue, Table};
+use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use std::io::ErrorKind;
+use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,22 +33,37 @@ const ADVANCED_EVERY: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct Generation {
     folder: Folder,
+    /// Where the connector looks for the note.
+    notes: PathBuf,
     store: Arc<dyn Datastore>,
 }
 
 impl Generation {
-    /// `None` with an embedded node, and for a follower, which gets all its pins from others.
+    /// `None` for a follower, which gets all its pins from others.
     pub(crate) fn of(configuration: &Configuration, folder: &Folder, store: Arc<dyn Datastore>) -> Option<Self> {
-        let has_daemon = matches!(configuration.connector, ConnectorChoice::IpfsHttp(_));
-        (has_daemon && !configuration.cluster.follower_mode).then(|| Self { folder: folder.clone(), store })
+        let notes = match configuration.connector {
+            ConnectorChoice::IpfsHttp(_) => folder.path().to_owned(),
+            ConnectorChoice::Embedded(_) => folder.embedded(),
+        };
+        (!configuration.cluster.follower_mode).then(|| Self { folder: folder.clone(), notes, store })
     }
 
     /// Notes it if the datastore is in an older state. Call this before that is changed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let latest = self.latest()?;
-        let Some((_, digest)) = ROW.get(&*self.store)?.filter(|(own, _)| *own < latest) else { return Ok(()) };
-        pins_lost::note_older(self.folder.path())
-            .map_err(|error| StoreError::Io(format!("cannot note that the datastore is in an older state: {error}")))?;
+        let row = ROW.get(&*self.store)?;
+        let (own, digest) = row.unwrap_or_default();
+        if own >= latest {
+            return Ok(());
+        }
+        // One without a number is new, or from before the upgrade.
+        let has_rows = |table| self.store.page(table, Bound::Unbounded, 1).map(|rows| !rows.is_empty());
+        if row.is_some() || has_rows(Table::CrdtMeta)? || has_rows(Table::RaftMeta)? {
+            let noted = std::fs::create_dir_all(&self.notes).and_then(|()| pins_lost::note_older(&self.notes));
+            noted.map_err(|error| {
+                StoreError::Io(format!("cannot note that the datastore is in an older state: {error}"))
+            })?;
+        }
         ROW.set(&*self.store, Some(&(latest, digest)))
     }
 
@@ -66,13 +83,14 @@ impl Generation {
 
     fn record(&self, state: &dyn StateRead) -> Result<(), StateError> {
         let digest = state.digest()?;
-        let number = match ROW.get(&*self.store)? {
-            Some((_, recorded)) if recorded == digest => return Ok(()),
-            Some((number, _)) => number.saturating_add(1),
-            // An empty datastore has nothing that the one before it lacks.
-            None => self.latest()?.saturating_add(u64::from(!state.is_empty()?)),
-        };
-        ROW.set(&*self.store, Some(&(number, digest)))?;
+        let (mut number, recorded) = ROW.get(&*self.store)?.unwrap_or_default();
+        if recorded != digest {
+            number = number.saturating_add(1);
+            ROW.set(&*self.store, Some(&(number, digest)))?;
+        }
+        if number <= self.latest()? {
+            return Ok(());
+        }
         self.store.sync()?;
         let written = self.folder.write_private(&self.folder.path().join(FILE), &format!("{number}\n"));
         Ok(written.map_err(|error| StoreError::Io(error.to_string()))?)
@@ -86,4 +104,14 @@ impl Generation {
             Err(error) => Err(StoreError::Io(format!("cannot read {}: {error}", path.display()))),
         }
     }
+}
+
+/// Runs `remove`, after which the datastore still has its number: a cleanup makes it no older.
+pub(crate) fn keeping_number(
+    store: &dyn Datastore,
+    remove: fn(&dyn Datastore) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let row = ROW.get(store)?;
+    remove(store)?;
+    ROW.set(store, row.as_ref())
 }

@@ -3,6 +3,7 @@
 use crate::config::Configuration;
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
+use crate::generation;
 use crate::import::Checked;
 pub use crate::import::overrides::Overrides;
 use crate::ports::{SystemClock, SystemEntropy};
@@ -304,7 +305,7 @@ impl Offline {
     fn remove(&self) -> Result<(), OfflineError> {
         self.forget_pinset()?;
         // A request to drain or to leave applies only to the cluster of this pinset.
-        former::remove_other_rows(&*self.store)?;
+        generation::keeping_number(&*self.store, former::remove_other_rows)?;
         match &self.raft {
             None => offline::clean(&*self.store)?,
             Some(raft) => cluster_raft::offline::clean(&*self.store, &*raft.state)?,

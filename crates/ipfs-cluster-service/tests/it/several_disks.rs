@@ -115,6 +115,27 @@ fn proc_a_peer_whose_datastore_is_older_than_its_blocks_collects_nothing() {
     }
 }
 
+#[test]
+fn proc_a_datastore_that_lacks_only_a_renewal_counts_as_older() {
+    let places = [Place::new(&["--embedded"], "127.0.0.1")];
+    let [datastore, older, generation] =
+        ["fjall", "snapshot", "embedded/generation"].map(|name| places[0].path().join(name));
+    places[0].configure(&[], |_| {});
+    let mut peer = places[0].start();
+    let cid = add_at(&peer, &places, b"only copy");
+    peer.stop();
+    assert!(std::process::Command::new("cp").arg("-a").args([&datastore, &older]).status().expect("cp runs").success());
+    let mut peer = places[0].start();
+    assert_eq!(peer.ctl(&["pin", "set", "--expire-in", "9000h", &cid]).code, 0);
+    peer.stop();
+
+    // The restart has advanced that of the blocks, which a snapshot of a running peer does not.
+    std::fs::remove_file(generation).expect("removed");
+    std::fs::remove_dir_all(&datastore).and_then(|()| std::fs::rename(&older, &datastore)).expect("replaced");
+
+    assert!(format!("{:?}", places[0].start().ctl(&["ipfs", "gc"])).contains("embedded/pins-older"));
+}
+
 fn roll_datastore_back(has_disk: bool) {
     let [disk, snapshot] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     let places = [Place::new(&["--embedded"], "127.0.0.1")];
