@@ -65,17 +65,20 @@ pub enum Reason {
     DaemonSilent,
     /// The peer did not answer.
     PeerSilent,
-    /// The daemon has the file of a block, and cannot read it. Its bytes can be good.
+    /// The daemon cannot read the file of a block, or a disk that can have it. Its bytes can be good.
     Unreadable,
     /// Only the text says it.
     Other,
 }
 
+/// What the embedded node says about a block that it lacks while a disk is absent.
+pub const ON_UNUSABLE_DISK: &str = "it can be on a disk that cannot be used";
+
 /// The parts of an error that show each reason, in lower case. Errors quote each other, so the first that fits counts.
 const PHRASES: [(Reason, &[&str]); 7] = [
     (Reason::Full, &["node is full", "no room is left", "no space left", "quota exceeded", "storage limit exceeded"]),
     (Reason::Blocked, &[BLOCKED]),
-    (Reason::Unreadable, &["cannot read its block"]),
+    (Reason::Unreadable, &["cannot read its block", ON_UNUSABLE_DISK]),
     (Reason::NotConnected, &["not connected to the ipfs network"]),
     (Reason::NoProvider, &["made no progress", "did not come within", "could not find", "merkledag: not found"]),
     (Reason::DaemonSilent, &["post \"http", "is it running?", "the daemon sent nothing"]),

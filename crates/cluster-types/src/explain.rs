@@ -136,9 +136,9 @@ fn advice(short: &PinInfoShort) -> &'static str {
             "A denylist of this peer names a part of the content. Unpin it, or remove the rule and run `ipfs-cluster-ctl \
              recover CID`."
         }
-        Damaged(Reason::Unreadable) => {
-            "The IPFS daemon cannot read a file, whose bytes can be good, so nothing is replaced. Check its disk, and the owner \
-             and the permissions of the file."
+        Failed(Reason::Unreadable) | Retrying(Reason::Unreadable) | Damaged(Reason::Unreadable) => {
+            "The IPFS daemon cannot read a disk or a file, whose bytes can be good. Check that it is mounted, and its owner \
+             and permissions."
         }
         Damaged(_) => {
             "The peer repairs its copy from other copies, and retries until it is whole. If no other peer has the damaged \

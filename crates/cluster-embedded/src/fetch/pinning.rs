@@ -11,6 +11,7 @@ use crate::swarm::Purpose;
 use crate::transfer::Copying;
 use cluster_component::component::{PinProgress, ProgressSink};
 use cluster_component::errors::ConnectorError;
+use cluster_types::copies::ON_UNUSABLE_DISK;
 use cluster_types::{Cid, PeerId, Pin};
 use dag::links::Walk;
 use dag::transfer::WANTS_MAX;
@@ -141,7 +142,8 @@ impl Node {
             "no peer that was asked has it"
         };
         let secs = span.as_secs();
-        ConnectorError::Stalled(format!("cannot pin {root}: block {cid} did not come within {secs} s ({why})"))
+        let disk = self.store.lost_disk().map(|disk| format!("; {ON_UNUSABLE_DISK}: {disk}")).unwrap_or_default();
+        ConnectorError::Stalled(format!("cannot pin {root}: block {cid} did not come within {secs} s ({why}){disk}"))
     }
 }
 
