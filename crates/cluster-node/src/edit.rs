@@ -1,10 +1,12 @@
-//! Changes single keys of an existing `service.json`, for the flags of `up`. All other keys stay as they are.
+//! Changes single keys of an existing `service.json`, for `config set` and the flags of `up`. All other keys stay as they are.
 
-use crate::config::{EmbeddedConfig, Secret, read_file};
+use crate::config::{EmbeddedConfig, Secret, read_file, with_variable_files};
 use crate::folder::Folder;
-use cluster_component::config::{ComponentConfig, Document, Environment};
+use crate::inspect::{self, Finding, Grade, Visit};
+use cluster_component::config::{ComponentConfig, Document, Effective, Environment, Section, find_key, parse_value};
 use cluster_embedded::Dht;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// The bootstrap peers of the public IPFS network. As in Kubo; the last needs no DNS.
 pub const PUBLIC_BOOTSTRAP: [&str; 7] = [
@@ -19,6 +21,93 @@ pub const PUBLIC_BOOTSTRAP: [&str; 7] = [
 
 /// The router that Kubo asks by default: the index of the large pinning services.
 const PUBLIC_ROUTER: &str = "https://cid.contact";
+
+/// Sets keys to the values that a user has typed, and returns their paths.
+///
+/// # Errors
+/// As [`set_secret`]; when a key is unknown or has a variable; or when the file would get an error. Nothing is changed then.
+pub fn set(
+    folder: &Folder,
+    environment: &Environment,
+    typed: &BTreeMap<String, String>,
+) -> Result<Vec<String>, String> {
+    let mut paths = Vec::new();
+    edit(folder, |document| {
+        let environment = &with_variable_files(document, environment).map_err(|error| error.message)?;
+        let mistakes = |document: &Document| {
+            let all = inspect::findings_in(document, "", folder, environment).into_iter();
+            Vec::from_iter(all.filter(|finding| finding.grade == Grade::Mistake))
+        };
+        let earlier = mistakes(document);
+        let mut keys = Keys { document: document.clone(), defaults: BTreeMap::new() };
+        inspect::each(&mut keys);
+        for (key, text) in typed {
+            paths.push(keys.set(document, environment, key, text)?);
+        }
+        // A file with several errors can be mended key by key.
+        let is_caused = |mistake: &&Finding| !earlier.contains(mistake) || paths.contains(&mistake.key);
+        mistakes(document).iter().find(is_caused).map_or(Ok(()), |it| Err(format!("{}: {}", it.key, it.text)))
+    })?;
+    Ok(paths)
+}
+
+/// The keys that can be set in a file, by their paths.
+struct Keys {
+    document: Document,
+    defaults: BTreeMap<String, Key>,
+}
+
+struct Key {
+    default: Effective,
+    may_be_empty: bool,
+    /// Writes the defaults of its section, if the file lacks that.
+    add_section: fn(&mut Document),
+}
+
+impl Visit for Keys {
+    fn section<C: ComponentConfig>(&mut self) {
+        // Any other section would choose another component, or open a port.
+        let is_optional = matches!(C::SECTION, Section::Observations | Section::Notifications | Section::Maintenance);
+        if !is_optional && !self.document.has(C::SECTION, C::KEY) {
+            return;
+        }
+        let add_section = |document: &mut Document| {
+            if !document.has(C::SECTION, C::KEY) {
+                document.set(&[C::SECTION.name(), C::KEY], json!(C::default()));
+            }
+        };
+        for default in Document::new().effective::<C>(&Environment::default()).unwrap_or_default() {
+            let may_be_empty = C::MAY_BE_EMPTY.iter().any(|name| default.key.ends_with(name));
+            self.defaults.insert(default.key.clone(), Key { default, may_be_empty, add_section });
+        }
+    }
+}
+
+impl Keys {
+    fn set(
+        &self,
+        document: &mut Document,
+        environment: &Environment,
+        typed: &str,
+        text: &str,
+    ) -> Result<String, String> {
+        let known = Vec::from_iter(self.defaults.keys().map(String::as_str));
+        let path = find_key(typed, &known, "`config show` lists the keys of this peer")?;
+        let Key { default, may_be_empty, add_section } = &self.defaults[path];
+        if environment.get(&default.variable).is_some() {
+            return Err(format!("the variable {} wins over {path}: change that, or its file", default.variable));
+        }
+        let value = match text {
+            // It is more likely an unset variable of the shell, and would let everybody in.
+            "" if default.secret => return Err(format!("{path} cannot be empty: to remove it, edit the file")),
+            "" if *may_be_empty => json!(""),
+            _ => parse_value(path, text, &default.value)?,
+        };
+        add_section(document);
+        document.set(&Vec::from_iter(path.split('.')), value);
+        Ok(path.to_owned())
+    }
+}
 
 /// Replaces the secret.
 ///
@@ -86,6 +175,36 @@ fn edit(folder: &Folder, change: impl FnOnce(&mut Document) -> Result<(), String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_set_only_if_all_are_valid_and_would_count() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = Folder::new(temp.path());
+        let before = crate::config::Configuration::new_embedded().to_text();
+        std::fs::write(folder.service_json(), &before).unwrap();
+        let mut environment = Environment::default();
+        environment.set("CLUSTER_PEERNAME", "one".into());
+        let with = |key: &str, text: &str| {
+            set(&folder, &environment, &[("storage_max".into(), "2TB".into()), (key.into(), text.into())].into())
+        };
+
+        for (key, text) in [
+            ("gc_watermark", "101"),
+            ("peername", "two"),
+            ("secret", ""),
+            ("raft.commit_retries", "1"),
+            ("login", "any"),
+        ] {
+            assert!(with(key, text).is_err_and(|error| error.contains(key)), "{key}");
+        }
+        assert_eq!(read_file(&folder).unwrap(), before);
+
+        with("swarm.connections_max", "77").unwrap();
+        let mut wanted: serde_json::Value = serde_json::from_str(&before).unwrap();
+        wanted["ipfs_connector"]["embedded"]["storage_max"] = json!("2TB");
+        wanted["ipfs_connector"]["embedded"]["swarm"]["connections_max"] = json!(77);
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&read_file(&folder).unwrap()).unwrap(), wanted);
+    }
 
     #[test]
     fn an_edit_keeps_all_other_keys_and_their_spelling() {

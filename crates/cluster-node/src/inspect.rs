@@ -128,7 +128,7 @@ pub fn findings(folder: &Folder, environment: &Environment) -> Result<Vec<Findin
     })
 }
 
-fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &Environment) -> Vec<Finding> {
+pub(crate) fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &Environment) -> Vec<Finding> {
     let mut checker = Checker { text, document, environment, found: unknown_names(document, text) };
     each(&mut checker);
     let mut found = checker.found;

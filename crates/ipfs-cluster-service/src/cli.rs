@@ -235,6 +235,12 @@ pub(crate) enum Config {
     Openapi,
     /// Print the cluster secret, which other machines need to join
     Secret,
+    /// Change keys of service.json, for the next start; `ipfs-cluster-ctl config set` changes those that all peers share
+    Set {
+        /// Keys, each with its value: KEY VALUE or KEY=VALUE. The value - is read from standard input
+        #[arg(required = true, allow_negative_numbers = true, value_name = "KEY VALUE")]
+        pairs: Vec<String>,
+    },
     /// Show the effective values and where each comes from
     Show {
         /// Show secrets too

@@ -1,4 +1,4 @@
-//! `config`: checks and shows the configuration.
+//! `config`: checks, shows and changes the configuration.
 
 use crate::cli::Config;
 use crate::failure::{Doing, Failure};
@@ -23,6 +23,13 @@ pub(crate) fn run(folder: &Folder, command: &Config) -> Result<(), Failure> {
             let secret = super::daemon::load(folder)?.cluster.secret;
             secret.bytes().ok_or("this cluster has no secret: join it with --no-secret").doing(doing)?;
             println!("{}", secret.to_text());
+            Ok(())
+        }
+        Config::Set { pairs } => {
+            let set =
+                cluster_cli::pairs::read(pairs).and_then(|pairs| cluster_node::edit::set(folder, &environment, &pairs));
+            let keys = set.doing("changing the configuration")?.join(", ");
+            println!("changed {keys}: restart the peer to apply it (settings of the cluster win over this file)");
             Ok(())
         }
         Config::Show { secrets } => {
