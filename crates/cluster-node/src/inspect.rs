@@ -5,7 +5,7 @@ mod page;
 
 pub use self::page::page;
 
-use crate::choice::AllocatorChoice;
+use crate::choice::{AllocatorChoice, ConnectorChoice};
 use crate::config::{Configuration, NO_SECRET, RaftConfig, needs_cluster, peer_id_of, read_file, with_variable_files};
 use crate::datastore::{FjallConfig, OTHER_STORES};
 use crate::folder::Folder;
@@ -169,6 +169,7 @@ pub(crate) fn findings_in(document: &Document, text: &str, folder: &Folder, envi
                     found.push(notice(text, "cluster.follower_mode", message.into()));
                 }
                 found.extend(useless_metrics(text, &configuration));
+                found.extend(less_safe(text, &configuration));
                 let rest = configuration.restapi.map(|api| api.tls(folder.path()));
                 let pinning = configuration.pinsvcapi.map(|api| api.tls(folder.path()));
                 for error in [rest, pinning].into_iter().flatten().filter_map(Result::err) {
@@ -181,6 +182,26 @@ pub(crate) fn findings_in(document: &Document, text: &str, folder: &Folder, envi
     // If the default of a key is invalid too, removing it does not help, and its error is found twice.
     found.dedup();
     found
+}
+
+/// Finds the keys in which a file, such as one of the reference, protects content less than a new one.
+fn less_safe(text: &str, Configuration { cluster, connector, .. }: &Configuration) -> Vec<Finding> {
+    let lacks_grace =
+        matches!(connector, ConnectorChoice::Embedded(node) if node.unpin_grace.0 == 0 && node.gc_watermark > 0);
+    let lacks_delay = !cluster.disable_repinning && cluster.repinning_delay.0 == 0;
+    let keys = [
+        (cluster.disable_repinning, "cluster.disable_repinning", "the copies of a lost peer are not replaced", "false"),
+        (lacks_delay, "cluster.repinning_delay", "each reboot of a peer starts copying its pins", "5m"),
+        (
+            lacks_grace,
+            "ipfs_connector.embedded.unpin_grace",
+            "automatic garbage collection does not spare the trash",
+            "24h",
+        ),
+    ];
+    let found = keys.into_iter().filter(|(is_less_safe, ..)| *is_less_safe && !cluster.follower_mode);
+    let advice = |key, value| format!("unless the cluster has a setting: `ipfs-cluster-ctl config set {key} {value}`");
+    found.map(|(_, key, effect, value)| notice(text, key, format!("{effect}, {}", advice(key, value)))).collect()
 }
 
 /// Whether a peer can listen on this address.
