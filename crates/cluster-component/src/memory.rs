@@ -27,12 +27,14 @@ fn limit_bytes(read: impl Fn(&Path) -> String) -> Option<u64> {
     let mut limits = vec![number("/proc/meminfo".as_ref(), "MemTotal:").map(|kib| kib << 10)];
     limits.extend(["Max resident set", "Max data size"].map(|label| number("/proc/self/limits".as_ref(), label)));
     for line in read("/proc/self/cgroup".as_ref()).lines() {
-        let (root, group, file) = match (line.strip_prefix("0::/"), line.split_once(":memory:/")) {
-            (Some(group), _) => ("/sys/fs/cgroup", group, "memory.max"),
-            (_, Some((_, group))) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+        let (root, group, files) = match (line.strip_prefix("0::/"), line.split_once(":memory:/")) {
+            (Some(group), _) => ("/sys/fs/cgroup", group, &["memory.max", "memory.high"][..]),
+            (_, Some((_, group))) => ("/sys/fs/cgroup/memory", group, &["memory.limit_in_bytes"][..]),
             _ => continue,
         };
-        limits.extend(Path::new(group).ancestors().map(|group| number(&Path::new(root).join(group).join(file), "")));
+        for group in Path::new(group).ancestors() {
+            limits.extend(files.iter().map(|file| number(&Path::new(root).join(group).join(file), "")));
+        }
     }
     limits.into_iter().flatten().min()
 }
@@ -50,12 +52,13 @@ mod tests {
             ("/sys/fs/cgroup/a/memory.max", "700\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "600\n"),
             ("/proc/self/limits", "Max data size  unlimited  unlimited  bytes\nMax resident set  500  900  bytes\n"),
+            ("/sys/fs/cgroup/a/b/memory.high", "400\n"),
         ];
         let with_first = |count: usize| {
             limit_bytes(|path| {
                 files[..count].iter().filter(|file| path == Path::new(file.0)).map(|file| file.1).collect()
             })
         };
-        assert_eq!([1, 3, 4, 5, 6].map(with_first), [None, Some(8_192), Some(700), Some(600), Some(500)]);
+        assert_eq!([1, 3, 4, 5, 6, 7].map(with_first), [None, Some(8_192), Some(700), Some(600), Some(500), Some(400)]);
     }
 }
