@@ -3,9 +3,11 @@
 # The peers find each other by mDNS on the network of the containers.
 x-kubo: &kubo
   image: ipfs/kubo:release
+  stop_grace_period: 2m
 x-peer: &peer
   build: {context: .., dockerfile: deploy/Dockerfile}
   command: [daemon]
+  stop_grace_period: 2m
 x-settings: &settings
   CLUSTER_SECRET: ${CLUSTER_SECRET:?set it to 64 hexadecimal digits}
   CLUSTER_CRDT_TRUSTEDPEERS: "*"
