@@ -56,6 +56,7 @@ mod requests;
 mod restarts;
 mod reverse_proxies;
 mod same_identity;
+mod settings;
 mod several_disks;
 mod sharded;
 mod state;

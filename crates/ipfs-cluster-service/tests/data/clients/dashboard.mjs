@@ -107,6 +107,22 @@ async function losesAPeerAndDrainsAnother() {
   await shoot("activity");
 }
 
+async function changesASetting() {
+  await go("Settings");
+  await press("Edit", row("cluster.trash_retention"));
+  const input = page.getByLabel("cluster.trash_retention");
+  await input.fill("-1h");
+  await press("Save");
+  await see("is negative");
+  await input.fill("200h");
+  await press("Save");
+  await see("200h0m0s");
+  await shoot("settings");
+  await press("Unset");
+  await press("Remove");
+  await see("168h0m0s");
+}
+
 async function readsOnAPhone() {
   await press("Log out");
   await page.setViewportSize({ width: 375, height: 740 });
@@ -117,7 +133,7 @@ async function readsOnAPhone() {
     await see(text);
     await shoot(`phone-${name}`);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, name);
-    assert.equal(await page.getByText(/^(Add|Drain|Remove|Restore|Users)$/).count(), 0, name);
+    assert.equal(await page.getByText(/^(Add|Drain|Remove|Restore|Users|Settings)$/).count(), 0, name);
   }
   await order("stop peer1");
   await see("The peer does not answer");
@@ -134,4 +150,4 @@ async function logsIn() {
   await shoot("empty");
 }
 
-await run(logsIn, addsFolders, pinsAListAndSearches, losesAPeerAndDrainsAnother, readsOnAPhone);
+await run(logsIn, changesASetting, addsFolders, pinsAListAndSearches, losesAPeerAndDrainsAnother, readsOnAPhone);

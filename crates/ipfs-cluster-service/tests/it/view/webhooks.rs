@@ -136,3 +136,20 @@ fn proc_a_webhook_that_falls_out_of_the_feed_continues_with_what_is_left() {
     while Received::at(&listener).answer(200) != "12" {}
     peer.hear("events that the feed has removed");
 }
+
+#[test]
+fn proc_a_setting_replaces_the_receivers_without_a_restart_and_keeps_their_secrets() {
+    let [own, shared] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let (_place, peer) = lone(&[], |file| configure(file, own.local_addr().unwrap().port()));
+    let mut wanted = json!({});
+    configure(&mut wanted, shared.local_addr().unwrap().port());
+
+    let set = peer.ctl(&["config", "set", "endpoints", &wanted["notifications"]["webhooks"]["endpoints"].to_string()]);
+    assert!(set.stdout.starts_with("notifications.webhooks.endpoints | hidden:"), "{set:?}");
+    assert!(!peer.ctl(&["--enc", "json", "config", "ls"]).stdout.contains("whsec_"));
+    pin(&peer, 1);
+    assert_eq!(Received::at(&shared).answer(200), "1");
+
+    assert_eq!(peer.ctl(&["config", "unset", "endpoints"]).code, 0);
+    assert_eq!(Received::at(&own).answer(200), "1", "it continues where it has stopped");
+}
