@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::pack::BLOCK_BYTES_MAX;
 use bytes::Bytes;
 use cluster_component::PageStream;
+use cluster_component::config::Settings;
 use cluster_component::rpc::{Accounts, Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::account::Records;
 use cluster_types::{Block, Cid, PeerId, Pin, StateEntry};
@@ -129,7 +130,10 @@ impl Source for Members {
     }
 
     async fn records(&self) -> Result<Records> {
-        Ok(self.rpc.call::<Accounts::Records>(Target::Local, String::new()).await?)
+        let mut records = self.rpc.call::<Accounts::Records>(Target::Local, String::new()).await?;
+        // Unlike passwords and tokens, their secrets are not hashed.
+        records.retain(|key, _| !key.starts_with(Settings::PREFIX));
+        Ok(records)
     }
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool> {
