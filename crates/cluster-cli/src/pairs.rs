@@ -7,26 +7,28 @@ use std::io;
 ///
 /// # Errors
 /// If a key lacks its value, or comes twice.
-pub fn read(words: &[String]) -> Result<BTreeMap<String, String>, String> {
+pub fn read(words: &[String]) -> io::Result<BTreeMap<String, String>> {
     let mut pairs = BTreeMap::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let pair = word.split_once('=').or_else(|| Some((word.as_str(), words.next()?.as_str())));
-        let (key, value) =
-            pair.ok_or("the last key has no value: give KEY VALUE, and separate the items of a list by commas")?;
+        let (key, value) = pair.ok_or_else(|| {
+            io::Error::other("the last key has no value: give KEY VALUE, and separate the items of a list by commas")
+        })?;
         let value = if value == "-" { of_input()? } else { value.to_owned() };
         if pairs.insert(key.to_owned(), value).is_some() {
-            return Err(format!("{key:?} is given twice"));
+            return Err(io::Error::other(format!("{key:?} is given twice")));
         }
     }
     Ok(pairs)
 }
 
 /// An empty input is more likely a failed command than an empty value.
-fn of_input() -> Result<String, String> {
-    let text = io::read_to_string(io::stdin()).map_err(|error| format!("cannot read standard input: {error}"))?;
+fn of_input() -> io::Result<String> {
+    let text = io::read_to_string(io::stdin())
+        .map_err(|error| io::Error::other(format!("cannot read standard input: {error}")))?;
     match text.trim_start_matches('\u{feff}').trim() {
-        "" => Err("standard input is empty: for an empty value, give \"\"".into()),
+        "" => Err(io::Error::other("standard input is empty: for an empty value, give \"\"")),
         value => Ok(value.to_owned()),
     }
 }

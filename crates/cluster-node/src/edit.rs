@@ -3,7 +3,9 @@
 use crate::config::{EmbeddedConfig, Secret, read_file, with_variable_files};
 use crate::folder::Folder;
 use crate::inspect::{self, Finding, Grade, Visit};
-use cluster_component::config::{ComponentConfig, Document, Effective, Environment, Section, find_key, parse_value};
+use cluster_component::config::{
+    ComponentConfig, ConfigError, Document, Effective, Environment, Section, find_key, parse_value,
+};
 use cluster_embedded::Dht;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ pub fn set(
     folder: &Folder,
     environment: &Environment,
     typed: &BTreeMap<String, String>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, ConfigError> {
     let mut paths = Vec::new();
     edit(folder, |document| {
         let environment = &with_variable_files(document, environment).map_err(|error| error.message)?;
@@ -43,12 +45,13 @@ pub fn set(
         let mut keys = Keys { document: document.clone(), defaults: BTreeMap::new() };
         inspect::each(&mut keys);
         for (key, text) in typed {
-            paths.push(keys.set(document, environment, key, text)?);
+            paths.push(keys.set(document, environment, key, text).map_err(|error| error.message)?);
         }
         // A file with several errors can be mended key by key.
         let is_caused = |mistake: &&Finding| !earlier.contains(mistake) || paths.contains(&mistake.key);
         mistakes(document).iter().find(is_caused).map_or(Ok(()), |it| Err(format!("{}: {}", it.key, it.text)))
-    })?;
+    })
+    .map_err(|text| ConfigError::new("", text))?;
     Ok(paths)
 }
 
@@ -91,16 +94,21 @@ impl Keys {
         environment: &Environment,
         typed: &str,
         text: &str,
-    ) -> Result<String, String> {
+    ) -> Result<String, ConfigError> {
         let known = Vec::from_iter(self.defaults.keys().map(String::as_str));
         let path = find_key(typed, &known, "`config show` lists the keys of this peer")?;
         let Key { default, may_be_empty, add_section } = &self.defaults[path];
         if environment.get(&default.variable).is_some() {
-            return Err(format!("the variable {} wins over {path}: change that, or its file", default.variable));
+            return Err(ConfigError::new(
+                path,
+                format!("the variable {} wins over {path}: change that, or its file", default.variable),
+            ));
         }
         let value = match text {
             // It is more likely an unset variable of the shell, and would let everybody in.
-            "" if default.secret => return Err(format!("{path} cannot be empty: to remove it, edit the file")),
+            "" if default.secret => {
+                return Err(ConfigError::new(path, format!("{path} cannot be empty: to remove it, edit the file")));
+            }
             "" if *may_be_empty => json!(""),
             _ => parse_value(path, text, &default.value)?,
         };
@@ -201,7 +209,7 @@ mod tests {
             ("raft.commit_retries", "1"),
             ("login", "any"),
         ] {
-            assert!(with(key, text).is_err_and(|error| error.contains(key)), "{key}");
+            assert!(with(key, text).is_err_and(|error| error.message.contains(key)), "{key}");
         }
         assert_eq!(read_file(&folder).unwrap(), before);
 

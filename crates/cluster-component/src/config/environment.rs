@@ -170,11 +170,11 @@ pub(super) fn apply(
 ///
 /// # Errors
 /// If it has another type, or is empty and would be ignored.
-pub fn parse_value(path: &str, text: &str, default: &Value) -> Result<Value, String> {
+pub fn parse_value(path: &str, text: &str, default: &Value) -> Result<Value, ConfigError> {
     if says_nothing(text, Some(default)) {
-        return Err(format!("{path} cannot be empty: give a value such as {default}"));
+        return Err(ConfigError::new(path, format!("{path} cannot be empty: give a value such as {default}")));
     }
-    let mut value = parse(path, path, text, default).map_err(|error| error.message)?;
+    let mut value = parse(path, path, text, default)?;
     for item in value.as_array_mut().into_iter().flatten() {
         *item = item.as_str().map_or_else(|| item.clone(), |text| text.trim().into());
     }

@@ -119,7 +119,7 @@ impl Settings {
     ///
     /// # Errors
     /// If it is no setting, or can be several.
-    pub fn find(&self, typed: &str) -> Result<String, String> {
+    pub fn find(&self, typed: &str) -> Result<String, ConfigError> {
         find_key(typed, &Vec::from_iter(self.keys.lock().keys().map(String::as_str)), ADVICE).map(str::to_owned)
     }
 
@@ -128,11 +128,11 @@ impl Settings {
     ///
     /// # Errors
     /// If a key is unknown, or a value is invalid.
-    pub fn edits(&self, change: &SettingsChange, records: &Records) -> Result<(RecordEdits, Vec<String>), String> {
+    pub fn edits(&self, change: &SettingsChange, records: &Records) -> Result<(RecordEdits, Vec<String>), ConfigError> {
         let mut wanted = BTreeMap::new();
         for (typed, value) in change {
             if wanted.insert(self.find(typed)?, value).is_some() {
-                return Err(format!("{typed} is given twice"));
+                return Err(ConfigError::new(typed, format!("{typed} is given twice")));
             }
         }
         let keys = self.keys.lock();
@@ -192,20 +192,29 @@ impl Section {
     }
 
     /// The values of a group, if it has a record.
-    fn recorded(&self, group: &[&str], records: &Records) -> Option<Result<Values, String>> {
+    fn recorded(&self, group: &[&str], records: &Records) -> Option<Result<Values, ConfigError>> {
         let values = serde_json::from_slice(records.get(&self.record_key(group))?);
-        Some(values.map_err(|error| error.to_string()).and_then(|values| self.checked(group, values)))
+        Some(
+            values
+                .map_err(|error| ConfigError::new(&self.path, error.to_string()))
+                .and_then(|values| self.checked(group, values)),
+        )
     }
 
     /// All values of a group: these, and the peer's own for the rest. No record can change a key outside of its group.
-    fn checked(&self, group: &[&str], values: Values) -> Result<Values, String> {
+    fn checked(&self, group: &[&str], values: Values) -> Result<Values, ConfigError> {
         let is_member = |(name, _): &(String, Value)| group.contains(&name.as_str());
         let all = self.own.clone().into_iter().chain(values.into_iter().filter(is_member)).collect();
-        Ok((self.check)(all).map_err(|error| error.message)?.into_iter().filter(is_member).collect())
+        Ok((self.check)(all)?.into_iter().filter(is_member).collect())
     }
 
     /// The record of a group after a change. `None`: it is removed.
-    fn record(&self, group: &[&str], given: &[(&str, &Value)], records: &Records) -> Result<Option<Vec<u8>>, String> {
+    fn record(
+        &self,
+        group: &[&str],
+        given: &[(&str, &Value)],
+        records: &Records,
+    ) -> Result<Option<Vec<u8>>, ConfigError> {
         if given.iter().all(|(_, value)| value.is_null()) {
             return Ok(None);
         }
@@ -213,17 +222,27 @@ impl Section {
         let mut values = self.recorded(group, records).and_then(Result::ok).unwrap_or_default();
         for (name, value) in given {
             let value = match value {
-                Value::Null => return Err(format!("{names} are one setting: set or unset both")),
+                Value::Null => {
+                    return Err(ConfigError::new(&self.path, format!("{names} are one setting: set or unset both")));
+                }
                 Value::String(text) => parse_value(&self.path_of(name), text, &self.defaults[*name])?,
                 other => (*other).clone(),
             };
             values.insert((*name).to_owned(), value);
         }
-        let advised =
-            |error| if given.len() < group.len() { format!("{error} (set {names} in one call)") } else { error };
+        let advised = |error: ConfigError| {
+            if given.len() < group.len() {
+                ConfigError::new(&self.path, format!("{error} (set {names} in one call)"))
+            } else {
+                error
+            }
+        };
         let record = Value::Object(self.checked(group, values).map_err(advised)?).to_string();
         if record.len() > RECORD_BYTES_MAX {
-            return Err(format!("the value of {names} is longer than {RECORD_BYTES_MAX} bytes"));
+            return Err(ConfigError::new(
+                &self.path,
+                format!("the value of {names} is longer than {RECORD_BYTES_MAX} bytes"),
+            ));
         }
         Ok(Some(record.into()))
     }

@@ -5,7 +5,7 @@ use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::{Basis, SharedSettings};
-use cluster_component::config::Settings;
+use cluster_component::config::{ConfigError, Settings};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
@@ -30,7 +30,7 @@ const UNABLE: &str = "it uses only its service.json: it is a Go peer or an earli
 #[async_trait]
 impl SharedSettings for MainCluster {
     async fn settings(&self, key: Option<String>) -> Result<SettingsReport, ClusterError> {
-        let key = key.map(|typed| self.parts.settings.find(&typed)).transpose().map_err(ClusterError::Invalid)?;
+        let key = key.map(|typed| self.parts.settings.find(&typed)).transpose().map_err(invalid)?;
         let mut report = self.compare_settings().await?;
         report.settings.retain(|setting| key.as_ref().is_none_or(|key| setting.key == *key));
         Ok(report)
@@ -42,7 +42,7 @@ impl SharedSettings for MainCluster {
         self.parts.consensus.wait_for_sync().await?;
         let decide = async |[]: [Requests; 0]| {
             let records = blocking(|| self.state.records(Settings::PREFIX))?;
-            let (edits, keys) = self.parts.settings.edits(&change, &records).map_err(ClusterError::Invalid)?;
+            let (edits, keys) = self.parts.settings.edits(&change, &records).map_err(invalid)?;
             let mut decided = Change::none(keys);
             decided.add_records(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect());
             decided.add_basis(Basis::of_records(Settings::PREFIX, &records));
@@ -123,6 +123,10 @@ impl MainCluster {
         let answer = in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await.ok_or(SILENT)?;
         answer.map_err(|error| if error.is_unknown_call() { UNABLE } else { SILENT })
     }
+}
+
+fn invalid(error: ConfigError) -> ClusterError {
+    ClusterError::Invalid(error.message)
 }
 
 struct Loading(Arc<MainCluster>);

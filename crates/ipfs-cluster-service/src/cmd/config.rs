@@ -26,9 +26,9 @@ pub(crate) fn run(folder: &Folder, command: &Config) -> Result<(), Failure> {
             Ok(())
         }
         Config::Set { pairs } => {
-            let set =
-                cluster_cli::pairs::read(pairs).and_then(|pairs| cluster_node::edit::set(folder, &environment, &pairs));
-            let keys = set.doing("changing the configuration")?.join(", ");
+            let pairs = cluster_cli::pairs::read(pairs).doing("reading the keys")?;
+            let keys =
+                cluster_node::edit::set(folder, &environment, &pairs).doing("changing the configuration")?.join(", ");
             println!("changed {keys}: restart the peer to apply it (settings of the cluster win over this file)");
             Ok(())
         }
