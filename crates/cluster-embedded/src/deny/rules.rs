@@ -61,6 +61,14 @@ struct PathRule {
     verdict: Verdict,
 }
 
+impl PathRule {
+    /// As at Kubo, the denial of a folder also covers the paths below it.
+    fn matches(&self, names: &str) -> bool {
+        let rest = names.strip_prefix(&self.names);
+        rest.is_some_and(|rest| self.is_prefix || rest.is_empty() || rest.starts_with('/') && !self.verdict.allows)
+    }
+}
+
 impl Root {
     /// The root of a path that begins with `/ipns/`.
     pub(super) fn named(name: &str) -> Self {
@@ -127,8 +135,7 @@ impl Rules {
         let names = &names.split('/').filter(|name| !name.is_empty()).collect::<Vec<_>>().join("/");
         let anywhere = self.anywhere.iter().filter(|_| !names.is_empty());
         let plain = self.by_root.get(&root.key()).into_iter().flatten().chain(anywhere);
-        let plain =
-            plain.filter(|rule| if rule.is_prefix { names.starts_with(&rule.names) } else { *names == rule.names });
+        let plain = plain.filter(|rule| rule.matches(names));
         let texts = if self.hashed.is_empty() { Vec::new() } else { root.hashed_texts(names) };
         let hashed = self.hashed.iter().flat_map(|(function, digests)| {
             let naming = Naming { version_1: true, hash: *function, inline: None };

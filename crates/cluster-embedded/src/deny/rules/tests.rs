@@ -66,10 +66,10 @@ fn the_last_matching_rule_decides_about_a_path() {
     let rules = rules(&list);
     let root = Root::Content(top);
 
-    for names in ["a", "a/b", "abc", "/c//", "d+e!", "d e!", "f g", "x/y"] {
+    for names in ["a", "a/b", "abc", "/c//", "c/d", "d+e!", "d e!", "f g", "x/y"] {
         assert!(denies(&rules, &root, names), "{names}");
     }
-    for names in ["", "ab", "b", "c/d", "x"] {
+    for names in ["", "ab", "b", "cd", "x"] {
         assert!(!denies(&rules, &root, names), "{names}");
     }
 }
