@@ -58,8 +58,8 @@ const GC_ROWS_MAX: usize = 10_000_000;
 pub struct Parts {
     /// The folder of the node.
     pub folder: PathBuf,
-    /// The folder of the denylists.
-    pub denylists: Option<PathBuf>,
+    /// The folders of the denylists. The last one is the peer's own, and wins.
+    pub denylists: Vec<PathBuf>,
     /// The index of blocks, and the pins.
     pub store: Arc<dyn Datastore>,
     /// The clock.
@@ -81,7 +81,7 @@ impl Parts {
     pub fn alone(folder: PathBuf, store: Arc<dyn Datastore>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Self {
         Self {
             folder,
-            denylists: None,
+            denylists: Vec::new(),
             store,
             clock,
             spawn,

@@ -45,6 +45,7 @@ use cluster_types::store::{Datastore, Table};
 use cluster_types::{IpfsId, Multiaddr, PeerId};
 use cluster_webhooks::Webhooks;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// What several components need.
@@ -342,7 +343,7 @@ fn connector(
     let embedded = cluster_embedded::Parts {
         folder: folder.embedded(),
         settings: base.settings.clone(),
-        denylists: Some(folder.denylists()),
+        denylists: denylist_folders(folder),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
         spawn: Arc::new(TokioSpawn::current()),
@@ -357,6 +358,14 @@ fn connector(
         metrics: Arc::clone(&base.metrics),
     };
     configuration.connector.build(base.rpc.clone(), gc_roots.clone(), Arc::clone(&base.metrics), folder, embedded)
+}
+
+/// Those of the specification, which Kubo reads too, and the peer's own.
+fn denylist_folders(folder: &Folder) -> Vec<PathBuf> {
+    let named = |variable| std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+    let of_user = named("XDG_CONFIG_HOME").or_else(|| Some(named("HOME")?.join(".config")));
+    let shared = [PathBuf::from("/etc")].into_iter().chain(of_user).map(|base| base.join("ipfs/denylists"));
+    shared.chain([folder.denylists()]).collect()
 }
 
 /// Set if this peer pins only what fits into its embedded node. This is so for followers, because nobody relies on

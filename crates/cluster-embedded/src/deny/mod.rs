@@ -1,4 +1,4 @@
-//! Denylists: content that this node neither serves nor accepts. They are the `.deny` files of one folder, and are read
+//! Denylists: content that this node neither serves nor accepts. They are the `.deny` files of a few folders, and are read
 //! again when they change. `rules` reads and applies one list.
 
 pub(crate) mod rules;
@@ -31,13 +31,27 @@ const LOGGED_MAX: usize = 10;
 /// The lists that are in force.
 #[derive(Default)]
 pub(crate) struct Denylists {
-    folder: Option<PathBuf>,
+    /// The peer's own folder is the last. The others are shared with Kubo.
+    folders: Vec<PathBuf>,
     lists: RwLock<Arc<Lists>>,
     /// Why the last look has failed.
     failure: Mutex<Option<String>>,
 }
 
-type Lists = BTreeMap<PathBuf, (Stamp, Arc<Rules>)>;
+type Lists = BTreeMap<Place, List>;
+
+/// The position of a folder, and the path of a list below it. A later one wins.
+type Place = (usize, PathBuf);
+
+#[derive(Clone)]
+struct List {
+    stamp: Stamp,
+    rules: Arc<Rules>,
+    /// Whether most lines of the file are invalid, as those of an error page are.
+    is_invalid: bool,
+    /// The rules from before it became invalid. They still count.
+    last_good: Option<Arc<Rules>>,
+}
 
 /// What shows that a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +60,7 @@ struct Stamp {
     modified: Option<SystemTime>,
 }
 
-type Files = BTreeMap<PathBuf, Stamp>;
+type Files = BTreeMap<Place, Stamp>;
 
 /// Something that a list denies.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +79,14 @@ impl From<Denied> for ConnectorError {
     }
 }
 
+impl List {
+    fn after(former: Option<Self>, stamp: Stamp, rules: Rules) -> Self {
+        let is_invalid = rules.skipped > rules.count;
+        let last_good = former.filter(|_| is_invalid).map(|former| former.last_good.unwrap_or(former.rules));
+        Self { stamp, rules: Arc::new(rules), is_invalid, last_good }
+    }
+}
+
 impl Denied {
     /// The error for somebody who can change the pinset.
     pub(crate) fn with_rule(self) -> ConnectorError {
@@ -74,17 +96,17 @@ impl Denied {
 }
 
 impl Denylists {
-    /// Reads the lists of a folder, which need not exist. A list that cannot be read is an error, because the node
+    /// Reads the lists of these folders, which need not exist. A list that cannot be read is an error, because the node
     /// would serve what it denies.
-    pub(crate) fn open(folder: Option<PathBuf>) -> Result<Self, String> {
-        let this = Self { folder, ..Self::default() };
+    pub(crate) fn open(folders: Vec<PathBuf>) -> Result<Self, String> {
+        let this = Self { folders, ..Self::default() };
         this.update(&this.files()?, |_, _| true).map(|()| this)
     }
 
     /// Why a list is not up to date, and which lists have mostly invalid lines.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lists = Arc::clone(&self.lists.read());
-        let useless = lists.iter().filter(|(_, (_, rules))| rules.skipped > rules.count).map(|(path, _)| {
+        let useless = lists.iter().filter(|(_, list)| list.is_invalid).map(|((_, path), _)| {
             format!("most lines of the denylist {} are invalid (see the log, and correct or remove it)", path.display())
         });
         self.failure.lock().clone().into_iter().chain(useless).collect()
@@ -123,7 +145,8 @@ impl Denylists {
     /// The last list with a matching rule decides.
     fn decide(&self, verdict: impl Fn(&Rules) -> Option<Verdict>, what: impl FnOnce() -> String) -> Result<(), Denied> {
         let lists = Arc::clone(&self.lists.read());
-        match lists.iter().rev().find_map(|(path, (_, rules))| Some((path, verdict(rules)?))) {
+        let of_list = |list: &List| verdict(&list.rules).or_else(|| verdict(list.last_good.as_ref()?));
+        match lists.iter().rev().find_map(|((_, path), list)| Some((path, of_list(list)?))) {
             Some((list, Verdict { line, allows: false })) => Err(Denied { what: what(), list: list.clone(), line }),
             _ => Ok(()),
         }
@@ -131,25 +154,31 @@ impl Denylists {
 
     fn files(&self) -> Result<Files, String> {
         let mut files = Files::new();
-        self.folder.iter().try_for_each(|folder| find_lists(folder, 0, &mut files))?;
+        for (position, folder) in self.folders.iter().enumerate() {
+            // The account of a service often cannot enter a home.
+            if position + 1 == self.folders.len() || folder.is_dir() {
+                find_lists(position, folder, 0, &mut files)?;
+            }
+        }
         Ok(files)
     }
 
     /// Brings the lists up to date, where `is_due` allows it for a file and its former stamp. A list that cannot be read
     /// keeps its rules.
-    fn update(&self, files: &Files, is_due: impl Fn(&Path, Option<Stamp>) -> bool) -> Result<(), String> {
+    fn update(&self, files: &Files, is_due: impl Fn(&Place, Option<Stamp>) -> bool) -> Result<(), String> {
         let mut lists = Lists::clone(&self.lists.read());
         let mut result = Ok(());
-        lists.retain(|path, (stamp, _)| {
-            let is_removed = !files.contains_key(path) && is_due(path, Some(*stamp));
+        lists.retain(|place @ (_, path), list| {
+            let is_removed = !files.contains_key(place) && is_due(place, Some(list.stamp));
             is_removed.then(|| tracing::info!(path = %path.display(), "a denylist was removed"));
             !is_removed
         });
-        for (path, stamp) in files {
-            let former = lists.get(path).map(|(stamp, _)| *stamp);
-            if former != Some(*stamp) && is_due(path, former) {
+        for (place @ (_, path), stamp) in files {
+            let former = lists.get(place).cloned();
+            let former_stamp = former.as_ref().map(|list| list.stamp);
+            if former_stamp != Some(*stamp) && is_due(place, former_stamp) {
                 match read(path, *stamp) {
-                    Ok(rules) => drop(lists.insert(path.clone(), (*stamp, Arc::new(rules)))),
+                    Ok(rules) => drop(lists.insert(place.clone(), List::after(former, *stamp, rules))),
                     Err(error) => result = Err(error),
                 }
             }
@@ -176,8 +205,9 @@ impl Denylists {
 impl Node {
     /// Runs for as long as it is polled.
     pub(crate) async fn watch_denylists(self: Arc<Self>) {
-        let mut files: Files = self.own.denied.lists.read().iter().map(|(path, list)| (path.clone(), list.0)).collect();
-        while self.own.denied.folder.is_some() {
+        let mut files: Files =
+            self.own.denied.lists.read().iter().map(|(path, list)| (path.clone(), list.stamp)).collect();
+        while !self.own.denied.folders.is_empty() {
             sleep(&*self.clock, LOOKED_EVERY).await;
             let look = self.blocking(move |node| Ok::<_, ConnectorError>(node.own.denied.look(&files)));
             let Ok((seen, result)) = look.await else { return };
@@ -194,7 +224,7 @@ fn unreadable(path: &Path, reason: impl std::fmt::Display) -> String {
     format!("cannot read the denylist {}: {reason} (correct it, or remove it)", path.display())
 }
 
-fn find_lists(folder: &Path, depth: usize, files: &mut Files) -> Result<(), String> {
+fn find_lists(position: usize, folder: &Path, depth: usize, files: &mut Files) -> Result<(), String> {
     let entries = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !folder.is_symlink() => return Ok(()),
         entries => entries.map_err(|error| unreadable(folder, error))?,
@@ -206,12 +236,12 @@ fn find_lists(folder: &Path, depth: usize, files: &mut Files) -> Result<(), Stri
             continue;
         }
         if path.is_dir() && depth < DEPTH_MAX {
-            find_lists(&path, depth + 1, files)?;
+            find_lists(position, &path, depth + 1, files)?;
         } else if path.extension().is_some_and(|end| end.eq_ignore_ascii_case("deny")) {
             // If this fails, so does reading it.
             let found = std::fs::metadata(&path).ok();
             let bytes = found.as_ref().map_or(0, std::fs::Metadata::len);
-            files.insert(path, Stamp { bytes, modified: found.and_then(|found| found.modified().ok()) });
+            files.insert((position, path), Stamp { bytes, modified: found.and_then(|found| found.modified().ok()) });
         }
     }
     Ok(())
@@ -251,17 +281,33 @@ mod tests {
         let warnings = texts.map(|text| {
             let folder = tempfile::tempdir().expect("a folder");
             std::fs::write(folder.path().join("a.deny"), text).expect("written");
-            Denylists::open(Some(folder.path().into())).expect("read").warnings().len()
+            Denylists::open(vec![folder.path().into()]).expect("read").warnings().len()
         });
 
         assert_eq!(warnings, [1, 1, 1, 0, 0, 0]);
     }
 
     #[test]
+    fn the_lists_of_a_later_folder_win() {
+        let [denying, allowing] = ["", "!"].map(|sign| {
+            let folder = tempfile::tempdir().expect("a folder");
+            std::fs::write(folder.path().join("a.deny"), format!("{sign}/ipfs/{CID}")).expect("written");
+            folder
+        });
+        let allows = |folders: [&tempfile::TempDir; 2]| {
+            Denylists::open(folders.map(|it| it.path().into()).into())
+                .expect("read")
+                .allows(&CID.parse().expect("a CID"))
+        };
+
+        assert_eq!([allows([&denying, &allowing]), allows([&allowing, &denying])], [true, false]);
+    }
+
+    #[test]
     fn changes_count_without_a_restart_but_a_half_written_or_unreadable_list_frees_nothing() {
         let home = tempfile::tempdir().expect("a folder");
         let folder = home.path().join("denylists");
-        let lists = Denylists::open(Some(folder.clone())).expect("none");
+        let lists = Denylists::open(vec![folder.clone()]).expect("none");
         let mut files = Files::new();
         let mut is_allowed_after = |name: &str, text: Option<&str>| {
             match text {
@@ -279,8 +325,11 @@ mod tests {
         assert!(!is_allowed_after("a.deny", Some(&rule)));
         assert!(is_allowed_after("z/later.DENY", Some(&format!("!{rule}"))));
         assert_eq!([is_allowed_after("z/later.DENY", None), is_allowed_after("", None)], [true, false]);
+        for page in ["<html>\nBad Gateway", "<html>"] {
+            assert_eq!([is_allowed_after("a.deny", Some(page)), is_allowed_after("", None)], [false; 2]);
+        }
         assert_eq!([is_allowed_after("a.deny", Some("version: 2\n---\n")), is_allowed_after("", None)], [false; 2]);
-        assert!(Denylists::open(Some(folder.clone())).is_err_and(|error| error.contains("a.deny: its version")));
+        assert!(Denylists::open(vec![folder.clone()]).is_err_and(|error| error.contains("a.deny: its version")));
         assert_eq!([is_allowed_after("a.deny", Some("")), is_allowed_after("", None)], [false, true]);
     }
 }

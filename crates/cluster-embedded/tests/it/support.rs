@@ -57,7 +57,7 @@ fn open(
     let parts = Parts {
         folder: folder.path().to_path_buf(),
         settings: Default::default(),
-        denylists: Some(folder.path().join("denylists")),
+        denylists: vec![folder.path().join("denylists")],
         store: Arc::clone(&store) as _,
         clock: Arc::clone(&clock) as _,
         spawn: Arc::new(cluster_testkit::TokioSpawn),
