@@ -18,6 +18,7 @@ use futures::StreamExt;
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 
 /// The characters that are not escaped in the value of a query parameter.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -63,6 +64,15 @@ impl Client {
     /// See [`ClientError`].
     pub async fn version(&self) -> Result<Version, ClientError> {
         self.object(Ask::get("/version")).await
+    }
+
+    /// Returns the release of each member that answers. It is empty for a peer of the reference, and for early builds.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn releases(&self) -> Result<BTreeMap<PeerId, String>, ClientError> {
+        let members: BTreeMap<PeerId, serde_json::Value> = self.object(Ask::get("/health/space")).await?;
+        Ok(members.into_iter().filter_map(|(peer, it)| Some((peer, it["release"].as_str()?.to_owned()))).collect())
     }
 
     /// Checks whether the peer answers.

@@ -1,12 +1,14 @@
 //! `peers`: lists, adds, drains and removes members.
 
 use super::{Context, show_all};
-use crate::cli::Peers;
+use crate::cli::{Encoding, Peers};
 use crate::failure::{Doing, Failure};
 use crate::format::{Progress, Show, human};
+use cluster_cli::terminal;
 use cluster_client::{Client, ClientError};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{DrainProgress, DrainState, PeerId, PingNotes, PingValue};
+use futures::TryStreamExt;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -22,6 +24,7 @@ const SILENT_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure> {
     let Context { client, encoding, .. } = context;
     match command {
+        Peers::Ls if *encoding == Encoding::Auto && terminal::columns().is_some() => list_with_releases(client).await?,
         Peers::Ls => show_all(client.peers().await?, *encoding).await?,
         Peers::Add { peer } => client.peer_add(&find(client, &peer).await?).await?.show(*encoding),
         Peers::Rm { peer, no_wait, force } => remove(client, &peer, no_wait, force).await?,
@@ -47,6 +50,21 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
             };
             let progress = if wait && !cancel { wait_until_drained(client, &peer, progress).await? } else { progress };
             progress.show(*encoding);
+        }
+    }
+    Ok(())
+}
+
+/// Scripts get the text of the reference, which has no releases. Nor does a peer of the reference report any.
+async fn list_with_releases(client: &Client) -> Result<(), Failure> {
+    let mut peers = client.peers().await?;
+    let releases = client.releases().await.unwrap_or_default();
+    while let Some(peer) = peers.try_next().await? {
+        peer.show(Encoding::Text);
+        match peer.id.and_then(|id| releases.get(&id)).map(String::as_str) {
+            Some("") => println!("  > Release: Go IPFS Cluster, or an early build"),
+            Some(release) => println!("  > Release: {}", terminal::harmless(release)),
+            None => {}
         }
     }
     Ok(())
