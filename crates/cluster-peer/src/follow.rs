@@ -66,11 +66,6 @@ impl FollowedNames {
         }
     }
 
-    /// Whether it is known that no name is followed.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.is_complete.load(Ordering::Acquire) && lock_blocking(&self.names).is_empty()
-    }
-
     pub(crate) fn paths(&self) -> Vec<String> {
         lock_blocking(&self.names).keys().cloned().collect()
     }

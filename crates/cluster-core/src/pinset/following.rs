@@ -17,6 +17,7 @@
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
 //! follow/HASH/made/VERSION/start the same for a version that a client has asked for
+//! follow/HASH/owed/VERSION       the terms that this version had missed when it was removed. It stays, for restores
 //! follow/HASH/imported/CID       an import has brought this version
 //! ```
 //!
@@ -260,10 +261,18 @@ impl Following {
         self.outdated(version, terms).next().is_some()
     }
 
-    /// Gives the request of a version the terms of the name, if it has missed them.
-    pub fn raise_if_late(&self, path: &str, request: &mut Pin) {
-        let Some((terms, entry)) = self.terms().zip(Followed::of(&request.options, path)) else { return };
-        if !self.is_stopped() && self.has_other_terms(Version::of(request, &entry), terms) {
+    /// Gives the request of a version the terms of the name, and returns both, if it has missed them.
+    pub fn raise_if_late(&self, path: &str, request: &mut Pin) -> Option<(Version, Terms)> {
+        let version = Version::of(request, &Followed::of(&request.options, path)?);
+        let terms = self.owed_to(version)?;
+        terms.raise(request, path);
+        Some((version, terms))
+    }
+
+    /// Gives a removed version the terms that it had missed then.
+    pub fn raise_restored(&self, path: &str, request: &mut Pin) {
+        let key = Followed::of(&request.options, path).map(|entry| self.owed_key(Version::of(request, &entry)));
+        if let Some(terms) = key.and_then(|key| Terms::parse(self.records.get(&key)?)) {
             terms.raise(request, path);
         }
     }
@@ -334,7 +343,9 @@ impl Following {
             let own = [self.key_of(*version), self.start_of(*version)];
             own.into_iter().filter(|key| self.records.contains_key(key))
         });
-        made.chain(imported).map(|key| Edit::Record(key, None)).collect()
+        let owed =
+            |&version: &Version| Some(Edit::Record(self.owed_key(version), Some(self.owed_to(version)?.text().into())));
+        made.chain(imported).map(|key| Edit::Record(key, None)).chain(removed.iter().filter_map(owed)).collect()
     }
 
     /// The same, if a client or an expiry removes a version. Its CID can also have been earlier ones.
@@ -403,6 +414,14 @@ impl Following {
             let given = self.records.get(key).and_then(|record| record.strip_prefix(&maker[..]));
             given.and_then(Terms::parse).is_some_and(|given| given != terms)
         })
+    }
+
+    fn owed_to(&self, version: Version) -> Option<Terms> {
+        self.terms().filter(|terms| self.has_other_terms(version, *terms))
+    }
+
+    fn owed_key(&self, version: Version) -> String {
+        self.key_of(version).replacen("/made/", "/owed/", 1)
     }
 
     fn import_of(&self, cid: Cid) -> String {

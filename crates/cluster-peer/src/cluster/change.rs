@@ -24,9 +24,6 @@ impl MainCluster {
         only: Option<&Owner>,
         check: Check,
     ) -> Result<Pin, ClusterError> {
-        if only.is_none() {
-            self.raise_if_version(cid).await?;
-        }
         let (after, root) = self.pin_log.change(cid, |before| self.decide_change(change, only, check, before)).await?;
         let new = after.pin().ok_or(ClusterError::NotPinned)?;
         if let Some(root) = root {
@@ -57,7 +54,9 @@ impl MainCluster {
             )));
         }
         let now = self.parts.clock.now().wall;
-        let mut after = before.clone();
+        let mut decided = Change::none(());
+        let mut after = if only.is_none() { decided.add(self.raising(before.clone())?) } else { before.clone() };
+        let old = after.pin();
         let is_for_all = only.is_none() && change.has_terms();
         // Another peer can be giving a request other options at this moment, so it is written even if it has these.
         let mut renewed = Vec::new();
@@ -78,7 +77,7 @@ impl MainCluster {
             }
         }
         requests::check_size(&after).map_err(invalid)?;
-        let (old, mut new) = before.pin().zip(after.pin()).ok_or(ClusterError::NotPinned)?;
+        let (old, mut new) = old.zip(after.pin()).ok_or(ClusterError::NotPinned)?;
         let has_other_copies = copies(&new) != copies(&old);
         // An owner's pin can have met a part in a conflict.
         match if new.kind.is_part() && only.is_some() { labelled.kind } else { new.kind } {
@@ -95,6 +94,7 @@ impl MainCluster {
         if let Some(root) = root.as_ref().filter(|_| has_other_copies) {
             Box::pin(self.check_copies(root)).await?;
         }
-        Ok(Change::pinning(new, edits, (after, root)))
+        decided.add(Change::pinning(new, edits, ()));
+        Ok(decided.map(|()| (after, root)))
     }
 }

@@ -225,7 +225,6 @@ impl MainCluster {
             self.end_versions(&mut change, &requests, &Requests::default(), IfLast::End).await?;
             Ok(change)
         };
-        self.raise_if_version(cid).await?;
         let pin = self.pin_log.change(cid, decide).await?;
         if let Some(whole) = Whole::of(&pin) {
             Box::pin(self.finish_unpinned(whole)).await;

@@ -2,7 +2,7 @@
 //!
 //! With crdt, a rewrite wins against a removal, and can win against other labels. No client has asked for it at this time, so
 //! it waits until all members say that they have the same requests. Meanwhile the version does not expire, and is exported and copied with
-//! the terms of its name. A client that changes or removes it has asked for a write, so that gives it the terms first.
+//! the terms of its name. The change of a client gives it these too, and a removal records them for its restore.
 
 use super::name::Name;
 use crate::cluster::MainCluster;
@@ -33,7 +33,7 @@ pub(in crate::cluster) fn with_owed_terms(state: &dyn StateRead, mut requests: R
         let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX) else { continue };
         // An export also saves the pins of a damaged datastore.
         match blocking(|| state.records(&Following::prefix(path))) {
-            Ok(records) => Following::new(path, records).raise_if_late(path, request),
+            Ok(records) => _ = Following::new(path, records).raise_if_late(path, request),
             Err(error) => tracing::warn!(%error, path, "cannot read the options of a name: using those of its version"),
         }
     }
@@ -45,37 +45,28 @@ impl MainCluster {
     pub(super) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let late = with_other_terms(&mut self.read_name(path)?).into_iter().flat_map(|(_, late)| late);
         let agreed = self.rewritable(late.map(|version| version.cid).collect()).await?;
-        self.raise_chosen(path, |cid| agreed.contains(&cid)).await
-    }
-
-    /// Call this before a client changes or removes the versions of a name, or with `only`, one of them.
-    pub(super) async fn raise_for_client(&self, path: &str, only: Option<Cid>) -> Result<(), ClusterError> {
-        if with_other_terms(&mut self.read_name(path)?).is_none_or(|(_, late)| late.is_empty()) {
-            return Ok(());
-        }
-        self.raise_chosen(path, |cid| only.is_none_or(|only| only == cid)).await
-    }
-
-    /// The same for all names of which a CID is a version.
-    pub(in crate::cluster) async fn raise_if_version(&self, cid: Cid) -> Result<(), ClusterError> {
-        if self.followed.is_empty() {
-            return Ok(());
-        }
-        for path in follow::names(&self.stored_requests(cid).await?) {
-            // In a box, because it is rare and large.
-            Box::pin(self.raise_for_client(path, Some(cid))).await?;
-        }
-        Ok(())
-    }
-
-    async fn raise_chosen(&self, path: &str, is_chosen: impl Fn(Cid) -> bool) -> Result<(), ClusterError> {
         let decide = async |mut name: Name, []: [Requests; 0]| {
             let Some((terms, mut late)) = with_other_terms(&mut name) else { return Ok(Change::none(Some(()))) };
-            late.retain(|version| is_chosen(version.cid));
+            late.retain(|version| agreed.contains(&version.cid));
             let is_done = self.raise_versions(&mut name, &late, terms, None).await?;
             Ok(name.decided(is_done.then_some(())))
         };
         self.change_name_in_steps(path, [], decide).await
+    }
+
+    /// Returns the requests for a CID [with the terms](with_owed_terms) of their names, for a change that writes them.
+    pub(in crate::cluster) fn raising(&self, mut requests: Requests) -> Result<Change<Requests>, ClusterError> {
+        let mut change = Change::none(());
+        for (owner, request) in &mut requests.by_owner {
+            let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX) else { continue };
+            let mut name = self.read_name(path)?;
+            name.adopt_terms();
+            if let Some((version, terms)) = name.following.raise_if_late(path, request) {
+                name.record(name.following.raised(&[version], terms));
+                change.add(name.change);
+            }
+        }
+        Ok(change.map(|()| requests))
     }
 
     /// Call this before a version expires. It fails while that waits for a longer life.

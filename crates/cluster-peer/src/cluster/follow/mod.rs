@@ -42,7 +42,6 @@ impl MainCluster {
         };
         self.parts.consensus.wait_for_sync().await?;
         self.followed.complete().await?;
-        self.raise_for_client(&path, None).await?;
         let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
         let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;
         self.as_logged(&Owner::followed(&path), self.noted(logged)).await
@@ -73,6 +72,7 @@ impl MainCluster {
         let pin = request.result.of(&owner).ok_or(ClusterError::NotPinned)?;
         let terms = Terms::of(&pin, &entry);
         let (replaced, earlier): (Vec<_>, Vec<_>) = name.identities().into_iter().partition(|it| it.cid == pin.cid);
+        name.adopt_terms();
         if !self.raise_versions(&mut name, &earlier, terms, Some(keep)).await? {
             return Ok(name.decided(None));
         }
@@ -134,7 +134,6 @@ impl MainCluster {
     /// Stops a name that has versions, and returns the latest.
     async fn stop(&self, path: &str) -> Result<Option<Pin>, ClusterError> {
         self.find_versions().await?;
-        self.raise_for_client(path, None).await?;
         let decide = async |mut name: Name, []: [Requests; 0]| {
             let Some((latest, _)) = name.versions.first().cloned() else { return Ok(Change::none(None)) };
             let all = name.identities();

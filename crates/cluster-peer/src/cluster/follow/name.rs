@@ -133,6 +133,7 @@ impl MainCluster {
             follow::separate(&mut after);
             let Some(request) = after.by_owner.get_mut(&owner) else { continue };
             let unchanged = request.clone();
+            let is_late = name.following.raise_if_late(&name.path, request).is_some();
             terms.raise(request, &name.path);
             let terms_of = |pin: &Pin| Followed::of(&pin.options, &name.path).map(|entry| Terms::of(pin, &entry));
             let is_raised = terms_of(request) != terms_of(&unchanged);
@@ -152,8 +153,8 @@ impl MainCluster {
             if after.pin().as_ref().map(copies) != before.pin().as_ref().map(copies) {
                 match self.allocate_with(&request, before, &after).await {
                     Ok(peers) => after.allocations = peers,
-                    // Only a start can be refused. A repair adds the peers that a late version lacks.
-                    Err(error) if keep.is_some() => return Err(error),
+                    // Earlier terms cannot be refused any more. A repair adds the peers that a late version lacks.
+                    Err(error) if !is_late => return Err(error),
                     Err(_) => {}
                 }
             }

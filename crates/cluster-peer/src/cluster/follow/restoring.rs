@@ -179,6 +179,7 @@ impl MainCluster {
         let mut change = Change::none(());
         for (path, followed) in request.names() {
             let mut name = self.read_name(path)?;
+            name.following.raise_restored(path, &mut planned.pin);
             let later = name.versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = name.versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             match answers.get(path) {
@@ -192,7 +193,7 @@ impl MainCluster {
                 Some(answer) if name.versions.is_empty() && *answer == Some(cid) => {
                     self.follow_again(&mut name, &mut planned.pin, followed);
                 }
-                _ => return Ok(name.decided(Outcome::Decided(self.as_ordinary(request.pin.clone(), path)))),
+                _ => return Ok(name.decided(Outcome::Decided(self.as_ordinary(planned.pin, path)))),
             }
             change.add(name.change);
         }

@@ -48,7 +48,10 @@ fn late_versions_neither_expire_nor_come_back_while_a_member_can_have_removed_on
     cut_off_third(&cluster);
 
     let removed = cluster.ask(2, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
-    assert_eq!(removed.options.expire_at, Timestamp::ZERO, "the trash has it with the life of its name");
+    assert!(!removed.options.expire_at.is_zero(), "it is still late");
+    let mut too_many = PinChange::default();
+    (too_many.replication_min, too_many.replication_max) = (Some(7), Some(7));
+    cluster.ask(0, |c| async move { c.pin_set(cid(2), too_many).await }).expect_err("refused");
     wait_and_heal(&cluster);
 
     assert_eq!(pinned(&cluster), [1, 3]);
@@ -84,4 +87,19 @@ fn the_renewal_of_a_late_version_keeps_the_name_that_a_client_gives_it_meanwhile
 
     let options = cluster.stored(0, 2).expect("pinned").options;
     assert_eq!((&*options.name, options.expire_at), ("a", Timestamp::ZERO));
+}
+
+#[test]
+fn a_version_that_was_removed_while_it_was_late_is_restored_with_the_terms_that_it_had_missed() {
+    let cluster = with_late_versions();
+    cut_off_third(&cluster);
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    follow_at(&cluster, 4, 9, cluster.expiring_in(9_000).expire_at);
+    cluster.net.heal();
+    cluster.run(60);
+
+    let mut trash = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("listed");
+    cluster.ask(0, |c| async move { c.restore(trash.remove(0), false).await }).expect("restored");
+
+    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
 }
