@@ -46,10 +46,11 @@ impl Node {
             .is_ok_and(|age| Duration::from_nanos(age) >= span)
     }
 
-    /// Call this before a pin is removed. A copy that moves to other peers gets no grace.
+    /// Call this before a pin is removed. A copy that moves to other peers gets no grace. In a cluster, an unpin can
+    /// arrive before the setting that gives it one.
     pub(crate) fn begin_grace(&self, root: &Cid) -> Result<(), BlockError> {
         let moves = || self.own.wanted.as_ref().is_some_and(|wanted| matches!(wanted.pinset.contains(root), Ok(true)));
-        if self.own.unpin_grace.get().is_zero()
+        if self.own.wanted.is_none() && self.own.unpin_grace.get().is_zero()
             || self.config.gc_watermark == 0
             || self.store.size(root)?.is_none()
             || moves()
@@ -94,6 +95,16 @@ impl Node {
             })?;
         }
         Ok(roots)
+    }
+
+    /// Whether any grace of a kind began at least so long ago.
+    pub(crate) fn has_older_grace(&self, kind: Grace, age: Duration) -> Result<bool, BlockError> {
+        let mut has_older = false;
+        self.own.datastore.scan_prefix(Table::BlockMeta, kind.prefix(), &mut |_, stamp| {
+            has_older = self.is_older(stamp, age);
+            if has_older { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(has_older)
     }
 
     /// Ends each grace of a kind that began at least so long ago. Returns whether there was any.

@@ -54,6 +54,23 @@ impl Embedded {
         tasks.spawn_worker("ipfs-gc", clock, Backoff::new(LOOK_EVERY * 2, LOOK_AGAIN_MAX), Box::new(collector));
     }
 
+    /// Ends the graces that are over, also by the settings that other members have.
+    async fn end_graces(&self) -> Result<(), ConnectorError> {
+        let node = &self.node;
+        if !node.blocking(|node| node.has_older_grace(Grace::Unpinned, *node.own.unpin_grace.get())).await? {
+            return Ok(());
+        }
+        if let Some(peer) = node.own.wanted.as_ref().and_then(|wanted| wanted.gc_roots.as_ref())
+            && !peer.update_settings().await
+        {
+            return Ok(());
+        }
+        if node.blocking(|node| node.end_grace(Grace::Unpinned, *node.own.unpin_grace.get())).await? {
+            self.count_unpin();
+        }
+        Ok(())
+    }
+
     async fn collect_if_full(&self, left: Option<&Left>) -> Result<Option<Left>, ConnectorError> {
         let (held, unpins, refusals) = (self.node.store.bytes(), self.unpins(), self.node.store.refusals());
         let now = || self.node.clock.now().mono;
@@ -92,10 +109,7 @@ impl Worker for GraceExpiry {
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        let node = &self.connector.node;
-        if node.blocking(|node| node.end_grace(Grace::Unpinned, *node.own.unpin_grace.get())).await? {
-            self.connector.count_unpin();
-        }
+        self.connector.end_graces().await?;
         Ok(Step::Done)
     }
 
@@ -121,6 +135,10 @@ impl Worker for Collector {
         self.has_pinset = self.has_pinset || self.connector.node.check_pinset_is_back().await.is_ok();
         if !self.has_pinset {
             return Ok(Step::Skipped);
+        }
+        if self.connector.node.own.unpin_grace.get().is_zero() {
+            // A collection must work on a full disk.
+            let _its_worker_reports_it = self.connector.end_graces().await;
         }
         if let Some(left) = self.connector.collect_if_full(self.left.as_ref()).await? {
             self.left = Some(left);

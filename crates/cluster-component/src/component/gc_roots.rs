@@ -28,6 +28,11 @@ pub trait GcRoots: Send + Sync + 'static {
         Ok(BTreeSet::new())
     }
 
+    /// Gets the settings that this peer has missed, and returns whether it has them. They can keep content for longer.
+    async fn update_settings(&self) -> bool {
+        true
+    }
+
     /// Whether the pinset is complete again at a peer that lost its datastore at this time, and none of its own
     /// pins has lost content.
     ///
@@ -74,6 +79,14 @@ impl GcRootsPort {
     /// When that is not known.
     pub async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ConnectorError> {
         self.bound().map_err(not_collected)?.has_pinset_from(time).await.map_err(not_collected)
+    }
+
+    /// See [`GcRoots::update_settings`].
+    pub async fn update_settings(&self) -> bool {
+        match self.bound() {
+            Ok(roots) => roots.update_settings().await,
+            Err(_) => false,
+        }
     }
 
     fn bound(&self) -> Result<Arc<dyn GcRoots>, ClusterError> {

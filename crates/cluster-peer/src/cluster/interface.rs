@@ -388,6 +388,11 @@ impl GcRoots for MainCluster {
         self.give_up_partial_copies().await
     }
 
+    async fn update_settings(&self) -> bool {
+        self.config.follower_mode
+            || !self.lacks_pinset() && self.has_acknowledged_changes().await && self.load_settings().is_ok()
+    }
+
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
         Ok(self.is_pinset_back(time).await? && self.has_changes_of_all().await? && !self.can_have_any_orphans().await?)
     }
