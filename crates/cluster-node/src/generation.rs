@@ -1,20 +1,24 @@
 //! Recognizes a datastore in an older state, such as a snapshot. The embedded node also does that by its blocks, but a renewal
 //! writes none.
 //!
-//! A number grows after the pinset has changed. It is durable in the datastore first, and then in a file of the peer's folder. So
+//! A number grows after the pinset or a setting has changed. It is durable in the datastore first, and then in a file of the peer's folder. So
 //! only a datastore that has lost changes is behind that file.
 
 use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use crate::folder::Folder;
 use cluster_component::component::StateRead;
+use cluster_component::config::Settings;
 use cluster_component::errors::StateError;
-use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::blocking;
+use cluster_component::worker::WorkerRecord;
+use cluster_component::{file, pins_lost};
+use cluster_core::pinset::digest::of_pin;
 use cluster_types::PinsetDigest;
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -67,22 +71,20 @@ impl Generation {
         ROW.set(&*self.store, Some(&(latest, digest)))
     }
 
-    pub(crate) async fn keep_advancing(self, state: Arc<dyn StateRead>, clock: Arc<dyn Clock>) {
+    /// A peer must run on a full disk, so a failure is only reported.
+    pub(crate) async fn keep_advancing(self, state: Arc<dyn StateRead>, clock: Arc<dyn Clock>, record: WorkerRecord) {
         loop {
-            self.advance(&*state);
+            match blocking(|| self.advance(&*state)) {
+                Ok(()) => record.succeeded(),
+                Err(error) => record.failed(&error),
+            }
             sleep(&*clock, ADVANCED_EVERY).await;
         }
     }
 
-    /// A peer must run on a full disk, so a failure is only logged.
-    pub(crate) fn advance(&self, state: &dyn StateRead) {
-        if let Err(error) = blocking(|| self.record(state)) {
-            tracing::debug!(%error, "cannot record the state of the datastore");
-        }
-    }
-
-    fn record(&self, state: &dyn StateRead) -> Result<(), StateError> {
-        let digest = state.digest()?;
+    pub(crate) fn advance(&self, state: &dyn StateRead) -> Result<(), StateError> {
+        let mut digest = state.digest()?;
+        state.records(Settings::PREFIX)?.iter().for_each(|(key, value)| digest.add(&of_pin(key.as_bytes(), value)));
         let (mut number, recorded) = ROW.get(&*self.store)?.unwrap_or_default();
         if recorded != digest {
             number = number.saturating_add(1);
@@ -92,8 +94,17 @@ impl Generation {
             return Ok(());
         }
         self.store.sync()?;
-        let written = self.folder.write_private(&self.folder.path().join(FILE), &format!("{number}\n"));
-        Ok(written.map_err(|error| StoreError::Io(error.to_string()))?)
+        self.write(number).map_err(|error| StoreError::Io(format!("cannot write {FILE}: {error}")).into())
+    }
+
+    /// On a full disk, the file is overwritten. Its number never gets shorter.
+    fn write(&self, number: u64) -> io::Result<()> {
+        let path = self.folder.path().join(FILE);
+        let text = format!("{number}\n");
+        file::replace(&path, text.as_bytes(), file::SHARED).or_else(|error| {
+            let mut old = File::options().write(true).open(&path).map_err(|_| error)?;
+            old.write_all(text.as_bytes()).and_then(|()| old.sync_all())
+        })
     }
 
     fn latest(&self) -> Result<u64, StoreError> {

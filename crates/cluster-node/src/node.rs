@@ -12,7 +12,7 @@ use cluster_component::component::Consensus;
 use cluster_component::errors::{ConsensusError, NetError, StartError};
 use cluster_component::ports::{Clock, Network, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcCause, RpcError, RpcErrorKind, Target};
-use cluster_component::tasks::TaskScope;
+use cluster_component::tasks::{TaskScope, blocking};
 use cluster_net::Host;
 use cluster_types::{Multiaddr, PeerId};
 use futures::future::BoxFuture;
@@ -100,7 +100,9 @@ impl Node {
                 return Err(error);
             }
             if let Some(generation) = node.generation.clone() {
-                let advancing = generation.keep_advancing(node.wired.consensus.state(), Arc::clone(&base.clock));
+                let record = node.tasks.workers().add("datastore-generation", &base.clock);
+                let advancing =
+                    generation.keep_advancing(node.wired.consensus.state(), Arc::clone(&base.clock), record);
                 node.tasks.spawn_until_stopped("datastore-generation", advancing);
             }
             let resting = keep_resting(Arc::clone(&node.store), base.clock);
@@ -250,7 +252,11 @@ impl Node {
     pub async fn stop(self) {
         let was_removed = *self.wired.cluster.removal().borrow();
         self.halt().await;
-        self.generation.iter().for_each(|generation| generation.advance(&*self.wired.consensus.state()));
+        if let Some(generation) = &self.generation
+            && let Err(error) = blocking(|| generation.advance(&*self.wired.consensus.state()))
+        {
+            tracing::warn!(%error, "cannot record the state of the datastore: an older one can go unnoticed");
+        }
         let is_out = *self.wired.cluster.removal().borrow();
         if self.uses_raft && is_out {
             match self.clean().await {
