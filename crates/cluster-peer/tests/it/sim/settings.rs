@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use super::oracle::Rules;
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Accounts as _, Reports as _, SharedSettings as _};
+use cluster_component::component::{Accounts as _, GcRoots as _, Reports as _, SharedSettings as _};
 use cluster_component::errors::ClusterError;
 use cluster_testkit::Scheduler;
 use cluster_types::settings::{Origin, SettingsReport};
@@ -170,4 +170,18 @@ fn a_record_changes_no_other_key_and_an_invalid_one_is_reported() {
     let problems = cluster.ask(0, |c| c.health()).expect("a report").problems;
     assert!(matches!(&problems[..], [only] if only.contains("setting cluster.feed_events")), "{problems:?}");
     assert_eq!(copies_of_new_pin(&cluster, 0, 1), (-1, -1));
+}
+
+#[test]
+fn a_peer_that_is_cut_off_does_not_take_its_settings_for_the_latest() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    let has_latest = || cluster.ask(2, |c| async move { c.update_settings().await });
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    change(&cluster, 0, json!({"feed_events": 7})).expect("changed");
+    assert!(!has_latest());
+
+    cluster.net.heal();
+
+    assert!(has_latest());
+    assert_eq!(cluster.peers[2].settings().used().values["cluster.feed_events"], "7");
 }
