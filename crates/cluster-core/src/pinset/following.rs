@@ -269,12 +269,16 @@ impl Following {
         Some((version, terms))
     }
 
-    /// Gives a removed version the terms that it had missed then.
-    pub fn raise_restored(&self, path: &str, request: &mut Pin) {
-        let key = Followed::of(&request.options, path).map(|entry| self.owed_key(Version::of(request, &entry)));
-        if let Some(terms) = key.and_then(|key| Terms::parse(self.records.get(&key)?)) {
-            terms.raise(request, path);
-        }
+    /// Gives a removed version the terms that it had missed then. One that `is_own` also gets those of a start that it does not
+    /// precede, unless a client has changed it: its peer can have removed it before it knew of that.
+    pub fn raise_restored(&self, path: &str, request: &mut Pin, is_own: bool) {
+        let Some(entry) = Followed::of(&request.options, path) else { return };
+        let owed =
+            self.records.get(&self.owed_key(Version::of(request, &entry))).and_then(|record| Terms::parse(record));
+        let follows =
+            |(_, start): &(Terms, u64)| is_own && entry.version >= *start && Terms::remembered(request, path).is_none();
+        let present = self.numbered_terms().filter(follows).map(|(terms, _)| terms);
+        owed.into_iter().chain(present).for_each(|terms| terms.raise(request, path));
     }
 
     /// The edits with which these versions get the terms. What a client changes in them later stays.

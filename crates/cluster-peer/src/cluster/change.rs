@@ -56,7 +56,8 @@ impl MainCluster {
         let now = self.parts.clock.now().wall;
         let mut decided = Change::none(());
         let mut after = if only.is_none() { decided.add(self.raising(before.clone())?) } else { before.clone() };
-        let old = after.pin();
+        // A repair adds the copies that only the name asks for.
+        let old = if change.replication_min.or(change.replication_max).is_some() { before.pin() } else { after.pin() };
         let is_for_all = only.is_none() && change.has_terms();
         // Another peer can be giving a request other options at this moment, so it is written even if it has these.
         let mut renewed = Vec::new();

@@ -179,7 +179,7 @@ impl MainCluster {
         let mut change = Change::none(());
         for (path, followed) in request.names() {
             let mut name = self.read_name(path)?;
-            name.following.raise_restored(path, &mut planned.pin);
+            name.following.raise_restored(path, &mut planned.pin, source == Source::Trash);
             let later = name.versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = name.versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             match answers.get(path) {

@@ -6,8 +6,8 @@ fn cut_off_third(cluster: &Cluster) {
     cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
 }
 
-/// Versions 2 and 3 have an expiry, which their name has lost. The next lookup is minutes away.
-fn with_late_versions() -> Cluster {
+/// Versions 2 and 3 have an expiry, which their name has lost at the third peer. That is still cut off.
+fn divided() -> Cluster {
     let cluster = Cluster::of(3, &Setup { follow_interval: cluster_types::GoDuration::from_secs(600), ..setup(1, 1) });
     follow_at(&cluster, 1, 9, in_a_minute(&cluster).saturating_add(Duration::from_secs(2_400)));
     cluster.run(5);
@@ -20,6 +20,12 @@ fn with_late_versions() -> Cluster {
         cluster.run(620);
     }
     point(&cluster, &[2], 3);
+    cluster
+}
+
+/// All peers know both. The next lookup is minutes away.
+fn with_late_versions() -> Cluster {
+    let cluster = divided();
     cluster.net.heal();
     cluster.run(200);
     assert!(!cluster.stored(2, 2).expect("pinned").options.expire_at.is_zero());
@@ -95,11 +101,22 @@ fn a_version_that_was_removed_while_it_was_late_is_restored_with_the_terms_that_
     cut_off_third(&cluster);
     cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
     follow_at(&cluster, 4, 9, cluster.expiring_in(9_000).expire_at);
-    cluster.net.heal();
-    cluster.run(60);
 
+    assert_eq!(expiry_after_restore(&cluster), Timestamp::ZERO);
+}
+
+#[test]
+fn a_version_that_was_removed_before_its_peer_knew_of_a_start_is_restored_with_its_terms() {
+    let cluster = divided();
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+
+    assert_eq!(expiry_after_restore(&cluster), Timestamp::ZERO);
+}
+
+fn expiry_after_restore(cluster: &Cluster) -> Timestamp {
+    cluster.net.heal();
+    cluster.run(200);
     let mut trash = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("listed");
     cluster.ask(0, |c| async move { c.restore(trash.remove(0), false).await }).expect("restored");
-
-    assert_eq!(cluster.stored(0, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
+    cluster.stored(0, 2).expect("pinned").options.expire_at
 }
