@@ -5,6 +5,7 @@
 //! them, `gc_roots` protects content during a garbage collection, and `watch` notices restarts of the daemon.
 
 mod blocks;
+mod disk;
 mod gc_roots;
 mod import;
 mod pins;
@@ -88,6 +89,7 @@ pub struct IpfsHttp {
     /// How often the daemon was restarted.
     restarts: Sender<u64>,
     damaged: repair::Damaged,
+    probe: disk::Probe,
     /// How often damaged blocks were found. Kubo has no index of the pins that need a block.
     findings: Sender<u64>,
     /// Held while the daemon scans its repository.
@@ -171,6 +173,7 @@ impl IpfsHttp {
             metrics: parts.metrics,
             ready: Sender::new(false),
             restarts: Sender::new(0),
+            probe: disk::Probe::default(),
             damaged: repair::Damaged::default(),
             findings: Sender::new(0),
             scanning: Mutex::default(),
@@ -388,6 +391,8 @@ impl IpfsConnector for IpfsHttp {
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.refused_checks().await;
+        // Those warnings and the ping show its errors.
+        warnings.extend(self.disk_warning().await.unwrap_or_default());
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         Ok(warnings)
     }

@@ -166,3 +166,17 @@ fn proc_a_kubo_that_has_its_pins_without_their_blocks_is_noticed_after_a_start()
 
     until_damaged(&place.start(), &cid);
 }
+
+#[test]
+fn proc_a_running_kubo_whose_blocks_vanish_is_not_ok() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let file = kubo.file_of(&pin(&peer, &kubo, &[], b"only copy"));
+    let blocks = file.ancestors().nth(2).expect("the folder of all blocks");
+    until(&peer, &["health"], |health| health.starts_with("ok"));
+
+    fs::rename(blocks, blocks.with_extension("away")).and_then(|()| fs::create_dir(blocks)).expect("moved");
+
+    assert!(peer.ctl(&["health"]).stdout.contains("check that its disk is mounted"));
+    until(&peer, &["health"], |health| health.starts_with("critical"));
+}
