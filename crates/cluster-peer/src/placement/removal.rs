@@ -137,7 +137,7 @@ impl Planner {
 /// The reason why pins cannot be moved.
 fn too_few(Shortage { needed, available, .. }: Shortage) -> String {
     format!(
-        "too few other peers ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
+        "too few other peers ({available} of {needed}) can take them: add a peer or more space, or pin them again with a lower replication \
          factor (sharded content must be unpinned and added again)"
     )
 }
