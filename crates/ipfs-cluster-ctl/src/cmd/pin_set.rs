@@ -5,7 +5,7 @@ use crate::cli::{Encoding, PinSet, Search, Where};
 use crate::failure::{Doing, Failure};
 use crate::format::{human, json};
 use cluster_cli::terminal::harmless;
-use cluster_client::ClientError;
+use cluster_client::{Client, ClientError};
 use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::{Cid, GoDuration, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -28,6 +28,9 @@ pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> 
         true => find(context, *args.conditions, args.all).await?,
         false => Chosen { cids: args.cids.into_iter().map(|cid| (cid, None)).collect(), behind: None },
     };
+    if cids.is_empty() {
+        check_owner(client).await?;
+    }
     let apply = async |(cid, expected)| {
         let mut change = change.clone();
         change.expected = expected;
@@ -54,6 +57,24 @@ pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> 
         return Err(Failure::local("finding all pins that match", reason));
     }
     if failed == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
+}
+
+/// A renewal for a mistyped owner must not pass for done. Only admins can list the tenants.
+async fn check_owner(client: &Client) -> Result<(), Failure> {
+    let Some(owner) = client.owner() else { return Ok(()) };
+    if client.usage().await?.iter().any(|usage| usage.pins > 0) {
+        return Ok(());
+    }
+    match client.for_owner(None).users().await {
+        Ok(users) if !users.iter().any(|user| user.name == owner && user.rights.tenant) => Err(Failure::local(
+            "choosing the pins",
+            format!("{owner:?} is no tenant: see `user ls`, or remove --owner"),
+        )),
+        _ => {
+            eprintln!("warning: {owner:?} has no pins as a tenant");
+            Ok(())
+        }
+    }
 }
 
 fn change(args: &PinSet) -> Result<PinChange, Failure> {

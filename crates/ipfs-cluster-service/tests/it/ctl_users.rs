@@ -224,3 +224,12 @@ fn write_answer(stream: &mut std::net::TcpStream, status: u16) -> String {
     write!(stream, "HTTP/1.1 {status} Old\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").expect("sent");
     head + &lines.collect::<String>()
 }
+
+#[test]
+fn proc_a_change_of_all_pins_of_an_unknown_owner_fails() {
+    let (_places, peers) = crate::transfers::cluster(&[&crate::peer::service], |_| {});
+
+    let set = peers[0].ctl(&["--owner", "anne", "pin", "set", "--all", "--expire-in", "never"]);
+
+    assert!(set.code == 1 && set.stderr.contains("is no tenant"), "{set:?}");
+}
