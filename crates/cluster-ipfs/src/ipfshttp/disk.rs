@@ -14,6 +14,21 @@ const LISTED_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct Probe(Mutex<Option<(Cid, bool)>>);
 
+impl Probe {
+    /// Prefers the root that was pinned last, which an older state of the disk lacks. One that fails stays.
+    pub(super) fn note_pinned(&self, root: Cid) {
+        let mut known = self.0.lock();
+        if shows_disk(&root) && !matches!(*known, Some((_, true))) {
+            *known = Some((root, false));
+        }
+    }
+}
+
+/// Kubo writes the empty directory by itself.
+fn shows_disk(root: &Cid) -> bool {
+    !dag::is_inline(root) && !dag::hash::verify(root, b"\x0a\x02\x08\x01")
+}
+
 #[derive(Deserialize)]
 struct Listed {
     #[serde(rename = "Cid")]
@@ -53,7 +68,7 @@ impl IpfsHttp {
         let mut lines = self.daemon.lines("pin/ls?stream=true&type=recursive", self.timeout()).await?;
         for _ in 0..LISTED_MAX {
             let Some(Listed { cid }) = lines.next().await? else { break };
-            if let Some(root) = cid.parse::<Cid>().ok().filter(|root| !dag::is_inline(root))
+            if let Some(root) = cid.parse::<Cid>().ok().filter(shows_disk)
                 && self.stored(root).await.is_ok()
             {
                 return Ok(Some(root));

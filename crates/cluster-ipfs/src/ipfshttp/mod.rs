@@ -276,7 +276,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        self.pin_cid(pin, progress).await
+        self.pin_cid(pin, progress).await.inspect(|()| self.probe.note_pinned(pin.cid))
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError> {
