@@ -55,7 +55,8 @@ impl Generation {
     /// Notes it if the datastore is in an older state. Call this before that is changed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let latest = self.latest()?;
-        let row = ROW.get(&*self.store)?;
+        // An export must still save what is left of a damaged datastore.
+        let Ok(row) = ROW.get(&*self.store) else { return Ok(()) };
         let (own, digest) = row.unwrap_or_default();
         if own >= latest {
             return Ok(());
@@ -122,7 +123,7 @@ pub(crate) fn keeping_number(
     store: &dyn Datastore,
     remove: fn(&dyn Datastore) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let row = ROW.get(store)?;
+    let row = ROW.get(store).unwrap_or_default();
     remove(store)?;
     ROW.set(store, row.as_ref())
 }
