@@ -72,6 +72,8 @@ fn sim_raft_commits_reads_and_elects_over_a_round_trip_of_300_ms() {
     for number in 0..3 {
         // A commit waits for the one before it, which can be the size of the last pin.
         cluster.run(10);
+        // It also waits for a heartbeat that is under way. At the same instant, the scheduler would choose their order.
+        cluster.scheduler.run_for(Duration::from_millis(1));
         let (begun, consensus) = (cluster.scheduler.now(), cluster.peers[number].consensus());
         cluster.pin(number, number as u8);
         assert!(cluster.scheduler.now() - begun < Duration::from_millis(1_500));
