@@ -65,16 +65,15 @@ async fn check_owner(client: &Client) -> Result<(), Failure> {
     if client.usage().await?.iter().any(|usage| usage.pins > 0) {
         return Ok(());
     }
-    match client.for_owner(None).users().await {
-        Ok(users) if !users.iter().any(|user| user.name == owner && user.rights.tenant) => Err(Failure::local(
-            "choosing the pins",
-            format!("{owner:?} is no tenant: see `user ls`, or remove --owner"),
-        )),
-        _ => {
+    let advice = match client.for_owner(None).users().await {
+        Ok(users) if users.iter().any(|user| user.name == owner && user.rights.tenant) => {
             eprintln!("warning: {owner:?} has no pins as a tenant");
-            Ok(())
+            return Ok(());
         }
-    }
+        Ok(_) => "is no tenant: see `user ls`",
+        Err(_) => "has no pins, or is no tenant: check the name",
+    };
+    Err(Failure::local("choosing the pins", format!("{owner:?} {advice}, or remove --owner")))
 }
 
 fn change(args: &PinSet) -> Result<PinChange, Failure> {
