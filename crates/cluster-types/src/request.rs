@@ -17,6 +17,7 @@ const REQUEST: u64 = 1_000;
 const USER: &str = "user:";
 const UPLOADER: &str = "upload:";
 const RESTORED: &str = "restored:";
+const ROOT: &str = "root:";
 
 /// The most bytes of the key of a record, and of its value. Every member keeps all records.
 pub const RECORD_KEY_BYTES_MAX: usize = 1 << 10;
@@ -53,6 +54,19 @@ impl Owner {
     #[must_use]
     pub fn restored(path: &str) -> Self {
         Self(format!("{RESTORED}{path}"))
+    }
+
+    /// Sharded content with this root and this list of shards, as the owner of its parts.
+    #[must_use]
+    pub fn sharded(root: Cid, list: Cid) -> Self {
+        Self(format!("{ROOT}{root}/{list}"))
+    }
+
+    /// Its root and its list, if it is [sharded content](Self::sharded).
+    #[must_use]
+    pub fn as_sharded(&self) -> Option<(Cid, Cid)> {
+        let (root, list) = self.0.strip_prefix(ROOT)?.split_once('/')?;
+        root.parse().ok().zip(list.parse().ok())
     }
 
     /// Whether it is a [user](Self::user).

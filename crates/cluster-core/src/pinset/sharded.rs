@@ -14,7 +14,6 @@ use super::follow::unfollowed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Requests, Timestamp, peer_id};
 use std::time::Duration;
 
-const ROOT: &str = "root:";
 const HOLD: &str = "adding:";
 
 /// A root, cut into the shards of one list.
@@ -36,14 +35,13 @@ impl Whole {
     /// The owner of its requests for its parts.
     #[must_use]
     pub fn owner(&self) -> Owner {
-        Owner::from_text(format!("{ROOT}{}/{}", self.root, self.list))
+        Owner::sharded(self.root, self.list)
     }
 
     /// The sharded content that an owner stands for.
     #[must_use]
     pub fn of_owner(owner: &Owner) -> Option<Self> {
-        let (root, list) = owner.as_str().strip_prefix(ROOT)?.split_once('/')?;
-        Some(Self { root: root.parse().ok()?, list: list.parse().ok()? })
+        owner.as_sharded().map(|(root, list)| Self { root, list })
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn check_direct(pin: &Pin) -> Result<(), ClusterError> {
 
 /// What a pin has become, with what is left to do.
 #[allow(clippy::large_enum_variant)] // Nearly all are pins.
-enum Logged {
+pub(super) enum Logged {
     Pin(Pin),
     Requests(Requests),
     /// A root whose parts must follow.
@@ -91,7 +91,12 @@ impl MainCluster {
         self.log_restoring(cid, &all, Source::Outside).await?.1.pin().ok_or(ClusterError::NotPinned)
     }
 
-    async fn decide_pin(&self, pin: Pin, purpose: Purpose, requests: Requests) -> Result<Change<Logged>, ClusterError> {
+    pub(super) async fn decide_pin(
+        &self,
+        pin: Pin,
+        purpose: Purpose,
+        requests: Requests,
+    ) -> Result<Change<Logged>, ClusterError> {
         let now = self.parts.clock.now().wall;
         let existing = requests.pin();
         if let Some(root) = existing.as_ref().and_then(|existing| repinned_root(existing, &pin, purpose)) {
@@ -114,7 +119,7 @@ impl MainCluster {
         Ok(Change::shared(pin.clone(), Logged::Pin(pin)))
     }
 
-    async fn finish_pin(&self, logged: Logged) -> Result<Pin, ClusterError> {
+    pub(super) async fn finish_pin(&self, logged: Logged) -> Result<Pin, ClusterError> {
         let pin = match logged {
             Logged::Pin(pin) => pin,
             Logged::Requests(requests) => self.noted(requests).pin().ok_or(ClusterError::NotPinned)?,

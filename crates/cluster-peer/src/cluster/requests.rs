@@ -71,6 +71,12 @@ impl MainCluster {
             return self.log_request(&Owner::SHARED, pin, purpose).await.map(drop);
         }
         follow::separate(&mut imported);
+        if purpose == Purpose::Extend && self.stored_pin(pin.cid).await?.is_some_and(|now| now.kind == PinType::Meta) {
+            // A root has only the shared request, which stands for those of uploads too.
+            self.log_shared(follow::unfollowed(pin), purpose).await?;
+            imported.by_owner.retain(|owner, _| !owner.is_replaceable());
+            return imported.lost_with_shards().map_or(Ok(()), |lost| Err(ClusterError::Invalid(lost)));
+        }
         let all = Vec::from_iter(imported.by_owner.into_iter().map(|(owner, pin)| Restoring { owner, pin, purpose }));
         self.log_restoring(pin.cid, &all, Source::Outside).await.map(drop)
     }

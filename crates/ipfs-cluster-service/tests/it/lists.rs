@@ -90,3 +90,31 @@ fn proc_a_list_reports_the_expired_requests_of_a_line_and_restores_only_the_othe
         assert_eq!(owners, ["upload:bob"]);
     }
 }
+
+#[test]
+fn proc_an_export_extends_content_that_has_another_form_by_now() {
+    let [home, files] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    embedded::init(home.path());
+    let peer = Peer::start(home.path());
+    let path = files.path().join("file");
+    std::fs::write(&path, crate::tree::bytes(1, 700_000)).unwrap();
+    let add = |form: &[&str], life: &str| embedded::add(&peer, &[form, &[life, path.to_str().unwrap()]].concat());
+    let forms: [&[&str]; 3] = [&[], &["--shard"], &["--shard", "--shard-size=300000"]];
+    for (listed, present) in [(0, 1), (1, 0), (1, 2)] {
+        let root = add(forms[listed], "--name=lasting");
+        let stored = || serde_json::from_str::<Value>(&ask(&peer, &format!("GET /allocations/{root}"), "").1).unwrap();
+        let export = ask(&peer, "GET /allocations?requests=true", "").1;
+        ask(&peer, "DELETE /pins", &root);
+        assert_eq!(add(forms[present], "--expire-in=1h"), root);
+        let before = stored();
+
+        let results = ask(&peer, "POST /pins?extend=true", &export).1;
+
+        assert!(!results.contains("error"), "{results}");
+        assert_eq!(
+            [&stored()["reference"], &stored()["expire_at"]],
+            [&before["reference"], &Value::from("0001-01-01T00:00:00Z")]
+        );
+        ask(&peer, "DELETE /pins", &root);
+    }
+}

@@ -102,7 +102,11 @@ impl Job {
         let pin = self.defaults.pin(cid, pairs)?;
         match requests {
             _ if pin.kind != PinType::Data => {
-                let error = self.sharded.get(&pin.cid).map_or(WITHOUT_ROOT, String::as_str);
+                // Content that was extended in another form does not need this part.
+                let owners =
+                    requests.iter().flat_map(|all| all.by_owner.keys()).filter(|_| self.purpose == Purpose::Extend);
+                let mut roots = owners.filter_map(|owner| self.sharded.get(&owner.as_sharded()?.0));
+                let error = self.sharded.get(&pin.cid).or_else(|| roots.next()).map_or(WITHOUT_ROOT, String::as_str);
                 let error = if error.is_empty() {
                     requests.unwrap_or_else(|| names_of_root(&pin)).lost_with_shards()
                 } else {

@@ -18,7 +18,8 @@ use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, follow, requests};
-use cluster_types::{Cid, Owner, Pin, PinType, Requests, Timestamp};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests, Timestamp};
+use futures::future::Either;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A root that was decided, with what is left to do after it is logged.
@@ -31,10 +32,26 @@ pub(super) struct Root {
 }
 
 impl MainCluster {
-    /// Pins a root, and then its parts. Returns the pins of the parts.
+    /// Pins a root, and then its parts. Returns the pins of the parts. An extension leaves content in the form that it has.
     pub(super) async fn log_sharded(&self, order: ShardedOrder) -> Result<Vec<Pin>, ClusterError> {
-        let root = self.pin_log.change(order.root.cid, |before| self.decide_sharded(&order, before)).await?;
-        self.finish_root(&root, &order.parts, order.hold.as_ref()).await
+        let order = &order;
+        let asked = &order.root;
+        let decide = |before: Requests| async move {
+            let has_other_form = |pin: Pin| match pin.kind {
+                PinType::Data => pin.max_depth == -1,
+                kind => kind == PinType::Meta && pin.reference != asked.reference,
+            };
+            if order.purpose == Purpose::Extend && before.pin().is_some_and(has_other_form) {
+                let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..asked.options.clone() };
+                let whole = Pin { timestamp: asked.timestamp, ..follow::unfollowed(Pin::new(asked.cid, options)) };
+                return Ok(self.decide_pin(whole, Purpose::Extend, before).await?.map(Either::Left));
+            }
+            Ok(self.decide_sharded(order, before).await?.map(Either::Right))
+        };
+        match self.pin_log.change(asked.cid, decide).await? {
+            Either::Left(extended) => self.finish_pin(extended).await.map(|_| Vec::new()),
+            Either::Right(root) => self.finish_root(&root, &order.parts, order.hold.as_ref()).await,
+        }
     }
 
     async fn decide_sharded(&self, order: &ShardedOrder, before: Requests) -> Result<Change<Root>, ClusterError> {

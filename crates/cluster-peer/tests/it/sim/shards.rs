@@ -622,3 +622,17 @@ fn a_root_is_restored_although_a_later_request_is_in_the_trash_that_is_not_chose
     let dry_run = world.cluster.ask(0, |_| async move { tenant.restore(whole, true).await });
     assert!(dry_run.expect("tried").error.contains("in another form"));
 }
+
+#[test]
+fn exported_requests_for_whole_content_extend_its_root_and_only_that_of_a_user_is_reported() {
+    for (owner, is_covered) in [(Owner::uploader("ada"), true), (Owner::user("ann"), false)] {
+        let world = Sharded::with(&[1]);
+        let by_owner = [(owner, Pin::new(root(1), super::cluster::copies(3)))].into();
+        let exported = cluster_types::Requests { by_owner, allocations: Vec::new() };
+
+        let imported = world.cluster.ask(1, |c| async move { c.import(exported, Purpose::Extend).await });
+
+        world.cluster.run(5);
+        assert_eq!((imported.is_ok(), world.pins()[&world.parts(1)[0]].allocations.len()), (is_covered, 3));
+    }
+}
