@@ -51,6 +51,8 @@ pub(super) struct Copies {
     pub(super) awaited: u64,
     /// The other pins in `below` whose content no peer has ever had.
     pub(super) never_arrived: u64,
+    /// Whether a part of sharded content has no copy.
+    pub(super) lacks_part: bool,
     /// The pins with an error at any peer.
     pub(super) failed: u64,
     pub(super) errors: Vec<Waiting>,
@@ -224,6 +226,7 @@ impl Copies {
             note_oldest(&mut self.below, &it.pin);
         }
         if found == 0 && it.possible > 0 {
+            self.lacks_part |= it.pin.kind.is_part();
             *match (it.is_new, has_never_arrived) {
                 (true, _) => &mut self.awaited,
                 (false, true) => &mut self.never_arrived,

@@ -76,13 +76,17 @@ impl Health {
             }
             false => "fewer copies than the minimum: new copies will be made if there are enough other peers",
         };
+        // The form that has lost a conflict stays only while its root is pinned.
+        let no_copy = match copies.lacks_part {
+            true => {
+                "no copy at any present peer: start the peers that have the content, or add it again. Sharded content can \
+                     still be stored in an earlier form: try `ipfs-cluster-ctl get` with its root, and add that with --shard"
+            }
+            false => "no copy at any present peer: start the peers that have the content, add it again, or unpin it",
+        };
         let without_copy = below.without_copy + copies.awaited + copies.never_arrived;
         let counts = [
-            (
-                ProblemKind::NoCopy,
-                below.without_copy,
-                "no copy at any present peer: start the peers that have the content, add it again, or unpin it",
-            ),
+            (ProblemKind::NoCopy, below.without_copy, no_copy),
             (
                 ProblemKind::NoCopyYet,
                 copies.awaited,

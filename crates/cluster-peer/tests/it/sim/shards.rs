@@ -434,6 +434,8 @@ fn a_root_that_wins_a_conflict_replaces_no_copy_before_its_shards_have_theirs() 
         world.cluster.run(300);
         assert!(shard_size == 0 || !living.iter().any(|part| world.unpin(*part)), "they are no leftovers");
         assert!(all_hold(&living), "{shard_size}");
+        let advice = world.cluster.ask(1, |c| c.health()).expect("a report").problems.concat();
+        assert!(advice.contains("earlier form") && !advice.contains("unpin it"), "{advice}");
 
         daemons().for_each(|mut daemon| daemon.unpinnable.clear());
         world.cluster.run(1_800);
