@@ -17,7 +17,7 @@
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
 //! follow/HASH/made/VERSION/start the same for a version that a client has asked for
-//! follow/HASH/owed/VERSION       the terms that this version had missed when it was removed. It stays, for restores
+//! follow/HASH/owed/VERSION       the terms that this version had missed when it was removed. The latest stay, for restores
 //! follow/HASH/imported/CID       an import has brought this version
 //! ```
 //!
@@ -40,9 +40,13 @@ use cluster_types::account::Records;
 use cluster_types::follow::Followed;
 use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
+use std::cmp::Reverse;
 
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
+
+/// So many earlier removals keep their missed terms: as many as a name can have versions.
+const OWED_MAX: usize = 1_000;
 
 const CAUSE: &str = "cause/";
 const IMPORTED: &str = "imported/";
@@ -349,7 +353,14 @@ impl Following {
         });
         let owed =
             |&version: &Version| Some(Edit::Record(self.owed_key(version), Some(self.owed_to(version)?.text().into())));
-        made.chain(imported).map(|key| Edit::Record(key, None)).chain(removed.iter().filter_map(owed)).collect()
+        let mut earlier = Vec::from_iter(self.below("owed/").map(|(key, _)| key));
+        earlier.sort_by_key(|key| Reverse(key.rsplit('/').next().and_then(|made| made.parse::<i64>().ok())));
+        let ended = earlier.into_iter().skip(OWED_MAX).cloned();
+        made.chain(imported)
+            .chain(ended)
+            .map(|key| Edit::Record(key, None))
+            .chain(removed.iter().filter_map(owed))
+            .collect()
     }
 
     /// The same, if a client or an expiry removes a version. Its CID can also have been earlier ones.
@@ -559,6 +570,15 @@ mod tests {
         let stop = behind.stop(&[version(4, 130)]);
         behind.apply(&stop);
         assert!(behind.is_stopped(), "a client can stop it, even if that start never arrives");
+    }
+
+    #[test]
+    fn only_the_latest_removed_versions_keep_the_terms_that_they_had_missed() {
+        let mut following = Following::new("/ipns/name", Records::new());
+        let keys = Vec::from_iter((5..).take(OWED_MAX + 1).map(|secs| following.owed_key(version(1, secs))));
+        following.records.extend(keys.iter().map(|key| (key.clone(), Vec::new())));
+
+        assert_eq!(following.forget(&[]), [Edit::Record(keys[0].clone(), None)]);
     }
 
     #[test]
