@@ -16,7 +16,7 @@ use cluster_core::pinset::replaced::Replacements;
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
-use cluster_peer::cluster::as_exported;
+use cluster_peer::cluster::names_for_export;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::{first_pinset, former};
 use cluster_raft::offline::Pinset;
@@ -164,12 +164,12 @@ impl Offline {
     pub fn export(&self, out: &mut impl Write) -> Result<u64, OfflineError> {
         let (mut count, mut line) = (0, Vec::new());
         let pinset = self.pinset()?;
-        let replica = ReplicaState::new(self.store());
+        // With raft, a start changes all versions of its name.
+        let names =
+            if self.raft.is_some() { Default::default() } else { names_for_export(&ReplicaState::new(self.store())) };
         for entry in pinset.entries() {
             line.clear();
-            // With raft, a start changes all versions of its name.
-            let entry = if self.raft.is_some() { entry? } else { as_exported(&replica, entry?) };
-            entry.write_line(&mut line);
+            names.as_exported(entry?).write_line(&mut line);
             out.write_all(&line)?;
             count += 1;
         }

@@ -37,10 +37,11 @@ use super::follow::time_after;
 use super::labels;
 use super::terms::Terms;
 use cluster_types::account::Records;
-use cluster_types::follow::Followed;
+use cluster_types::follow::{Followed, KEY_PREFIX};
 use cluster_types::request::RECORD_BYTES_MAX;
-use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
+use cluster_types::{Cid, Edit, PeerId, Pin, StateEntry, Timestamp};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// A stop names only the latest versions, so that its record stays small.
 const ORIGINS_MAX: usize = 16;
@@ -80,11 +81,51 @@ pub struct Following {
     records: Records,
 }
 
+/// The records of all names at one moment.
+#[derive(Debug, Default)]
+pub struct AllNames(BTreeMap<String, Following>);
+
+impl AllNames {
+    /// What their keys begin with.
+    pub const PREFIX: &str = "follow/";
+
+    /// Takes the records with that prefix.
+    #[must_use]
+    pub fn new(records: Records) -> Self {
+        let mut names = BTreeMap::new();
+        for (key, value) in records {
+            let prefix = String::from_iter(key.split_inclusive('/').take(2));
+            names
+                .entry(prefix.clone())
+                .or_insert(Following { prefix, records: Records::new() })
+                .records
+                .insert(key, value);
+        }
+        Self(names)
+    }
+
+    /// An export has no records, so a late version gets the terms of its name there. The entry must be read after the records:
+    /// those of a later moment can call a version renewed that the entry has as it was before.
+    #[must_use]
+    pub fn as_exported(&self, mut entry: StateEntry) -> StateEntry {
+        if let StateEntry::Requests(requests) = &mut entry {
+            for (owner, request) in &mut requests.by_owner {
+                if let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX)
+                    && let Some(name) = self.0.get(&Following::prefix(path))
+                {
+                    name.raise_if_late(path, request);
+                }
+            }
+        }
+        entry
+    }
+}
+
 impl Following {
     /// What the keys of a name begin with.
     #[must_use]
     pub fn prefix(path: &str) -> String {
-        format!("follow/{}/", data_encoding::HEXLOWER.encode(&short_hash(&[path.as_bytes()])))
+        format!("{}{}/", AllNames::PREFIX, data_encoding::HEXLOWER.encode(&short_hash(&[path.as_bytes()])))
     }
 
     /// Takes the records with the [prefix](Self::prefix) of a name.

@@ -2,7 +2,7 @@
 //! pin that is replaced meanwhile. So this copies a snapshot to a temporary file, and no slow client holds the datastore.
 
 use super::tenant::only_of;
-use super::{MainCluster, as_exported};
+use super::{MainCluster, names_for_export};
 use cluster_component::component::StateRead;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
@@ -43,15 +43,16 @@ impl MainCluster {
     /// With a tenant, only their requests.
     pub(super) fn export_entries(self: Arc<Self>, tenant: Option<Owner>) -> Entries {
         let is_for_tenant = tenant.is_some();
-        let state = Arc::clone(&self.state);
-        let exported = move |page: Vec<_>| page.into_iter().map(|entry| as_exported(&*state, entry)).collect();
         let list = async move {
             self.check_first_pinset()?;
-            match blocking(|| Snapshot::of(&*self.state, tenant.as_ref())) {
-                Ok(Some(snapshot)) => Ok(snapshot.pages()),
-                Ok(None) => Ok(self.list_entries(tenant)),
-                Err(cause) => self.unless_changed(tenant, cause),
-            }
+            let names = if is_for_tenant { Default::default() } else { names_for_export(&*self.state) };
+            let pages = match blocking(|| Snapshot::of(&*self.state, tenant.as_ref())) {
+                Ok(Some(snapshot)) => snapshot.pages(),
+                Ok(None) => self.list_entries(tenant),
+                Err(cause) => self.unless_changed(tenant, cause)?,
+            };
+            let exported = move |page: Vec<_>| Vec::from_iter(page.into_iter().map(|entry| names.as_exported(entry)));
+            Ok::<_, ClusterError>(pages.map_ok(exported))
         };
         // The CID can be that of another tenant.
         let without_cid = move |error| match error {
@@ -59,7 +60,7 @@ impl MainCluster {
             error => error,
         };
         let pages = stream::once(list).try_flatten().map_err(without_cid);
-        pages.try_filter(|page| ready(!page.is_empty())).map_ok(exported).boxed()
+        pages.try_filter(|page| ready(!page.is_empty())).boxed()
     }
 
     /// Reads page by page.

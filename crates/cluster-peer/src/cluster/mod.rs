@@ -54,7 +54,7 @@ mod verify;
 
 pub use config::ClusterConfig;
 pub use early_uploads::{is_upload, keep_root, release_roots};
-pub use follow::as_exported;
+pub use follow::names_for_export;
 
 use crate::census::Census;
 use crate::drain::OwnDrain;

@@ -2,7 +2,7 @@
 //! result in the consensus.
 
 use super::MainCluster;
-use super::follow::{IfLast, Restoring, Source, with_owed_terms};
+use super::follow::{IfLast, Restoring, Source};
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
@@ -172,7 +172,7 @@ impl MainCluster {
             match self.pinned(&from).await {
                 Ok(combined) => {
                     let caller = Caller::current().unwrap_or_default();
-                    let requests = with_owed_terms(&*self.state, self.state.requests(&from)?);
+                    let requests = self.raising(self.state.requests(&from)?)?.result;
                     let own = to_update(&requests, owner, &caller.actor.user).or_else(|| requests.pin());
                     let source = follow::unfollowed(own.unwrap_or(combined));
                     return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid);

@@ -2,7 +2,6 @@
 //! are in `cluster_core::pinset::replaced`.
 
 use super::MainCluster;
-use super::follow::with_owed_terms;
 use super::requests::setting;
 use crate::census::{Question, all_of};
 use crate::pinlog::Change;
@@ -32,7 +31,7 @@ impl MainCluster {
         }
         let choose = &choose;
         let decide = |[of_old, of_new]: [Requests; 2]| async move {
-            let successor = choose(&with_owed_terms(&*self.state, of_old.clone()), &of_new)?;
+            let successor = choose(&self.raising(of_old.clone())?.result, &of_new)?;
             self.decide_replacement(old, successor, of_old, of_new).await
         };
         let (owner, logged) = self.pin_log.change_all([old, new], &[], decide).await?;

@@ -10,34 +10,22 @@ use crate::pinlog::Change;
 use cluster_component::component::{Leadership, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::following::{Following, Version};
+use cluster_core::pinset::following::{AllNames, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::{Followed, KEY_PREFIX};
-use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, Timestamp};
 
 const AWAITS_LIFE: &str = "an expired version stays, because its name lives longer, and is renewed when all members answer: start \
                            those that are down, or remove them with `ipfs-cluster-ctl peers rm`";
 
-/// An entry as it is exported. An export has no records, so a late version gets the terms of its name there.
-pub fn as_exported(state: &dyn StateRead, entry: StateEntry) -> StateEntry {
-    match entry {
-        StateEntry::Requests(requests) => StateEntry::Requests(with_owed_terms(state, requests)),
-        other => other,
-    }
-}
-
-/// The requests for a CID as they will be when its late versions have the terms of their names.
-pub(in crate::cluster) fn with_owed_terms(state: &dyn StateRead, mut requests: Requests) -> Requests {
-    for (owner, request) in &mut requests.by_owner {
-        let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX) else { continue };
-        // An export also saves the pins of a damaged datastore.
-        match blocking(|| state.records(&Following::prefix(path))) {
-            Ok(records) => _ = Following::new(path, records).raise_if_late(path, request),
-            Err(error) => tracing::warn!(%error, path, "cannot read the options of a name: using those of its version"),
-        }
-    }
-    requests
+/// Call this before the pins of an export are read. That also saves those of a damaged datastore, so an error is only logged.
+pub fn names_for_export(state: &dyn StateRead) -> AllNames {
+    blocking(|| state.records(AllNames::PREFIX).map(AllNames::new))
+        .inspect_err(
+            |error| tracing::warn!(%error, "cannot read the options of the names: using those of their versions"),
+        )
+        .unwrap_or_default()
 }
 
 impl MainCluster {
@@ -54,7 +42,7 @@ impl MainCluster {
         self.change_name_in_steps(path, [], decide).await
     }
 
-    /// Returns the requests for a CID [with the terms](with_owed_terms) of their names, for a change that writes them.
+    /// Returns the requests for a CID with the terms of their names, and the records for a change that writes them.
     pub(in crate::cluster) fn raising(&self, mut requests: Requests) -> Result<Change<Requests>, ClusterError> {
         let mut change = Change::none(());
         for (owner, request) in &mut requests.by_owner {

@@ -7,8 +7,7 @@ mod name;
 mod restoring;
 mod retention;
 
-pub use late::as_exported;
-pub(super) use late::with_owed_terms;
+pub use late::names_for_export;
 pub(super) use restoring::{Restoring, Source};
 
 use super::MainCluster;

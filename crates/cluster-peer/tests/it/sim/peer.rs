@@ -249,10 +249,8 @@ impl Peer {
 
     /// The pins that `state export` lists.
     pub(super) fn exported_pins(&self) -> impl Iterator<Item = cluster_types::Pin> {
-        let state = self.consensus().state();
-        self.export()
-            .into_iter()
-            .filter_map(move |all| cluster_peer::cluster::as_exported(&*state, all.into()).into_pin())
+        let names = cluster_peer::cluster::names_for_export(&*self.consensus().state());
+        self.export().into_iter().filter_map(move |all| names.as_exported(all.into()).into_pin())
     }
 
     /// Replaces the pinset of a crdt peer that is stopped, as `state import` does.
