@@ -53,8 +53,7 @@ impl MainCluster {
     /// As [`log_pin`](Self::log_pin). For [`Purpose::Extend`], the pin that exists is raised and not replaced.
     pub(super) async fn log_shared(&self, mut pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         if pin.kind == PinType::Data && Followed::all(&pin.options).next().is_some() {
-            // A listed version has its time. Without that, a client has copied its metadata.
-            if !pin.timestamp.is_zero() || follow::is_start(&pin) {
+            if !self.has_copied_entry(&pin)? {
                 return Box::pin(self.log_listed_version(pin, purpose)).await;
             }
             pin = follow::unfollowed(pin);

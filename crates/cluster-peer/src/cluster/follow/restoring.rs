@@ -64,6 +64,21 @@ enum Outcome<T> {
 }
 
 impl MainCluster {
+    /// Whether a client has copied the metadata of a version for a pin of its own. A listed version has its time, or else brings
+    /// an entry that this cluster has never had.
+    pub(in crate::cluster) fn has_copied_entry(&self, pin: &Pin) -> Result<bool, ClusterError> {
+        if !pin.timestamp.is_zero() || follow::is_start(pin) {
+            return Ok(false);
+        }
+        for (path, entry) in Followed::all(&pin.options) {
+            let name = self.read_name(path)?;
+            if !name.following.is_inherited() || name.versions.iter().any(|(_, known)| *known == entry) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the owner that would get a request.
     pub(in crate::cluster) async fn check_restoring(
         &self,

@@ -252,3 +252,17 @@ fn a_name_of_which_only_copied_entries_are_left_is_reported_until_it_is_followed
 
     assert!(!is_reported() && cluster.stored(0, 1).is_some());
 }
+
+#[test]
+fn a_list_without_times_makes_a_new_cluster_follow_its_name() {
+    let listed = following().stored(0, 1).expect("pinned").options;
+    let cluster = Cluster::of(3, &setup(2, 2));
+
+    for item in [1, 3] {
+        let pin = Pin::new(cid(item), listed.clone());
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    }
+    point(&cluster, &[0, 1, 2], 2);
+
+    assert_eq!(pinned(&cluster), [2, 3], "the second pin has copied the entry of the first");
+}
