@@ -8,10 +8,11 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::walk::{lacks_both, replaced_by};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
-use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
-use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
+use cluster_types::copies::{CopyState, Counting, PeerCopy};
+use cluster_types::integrity::CheckResult;
 use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::future::try_join;
 use futures::{StreamExt, TryFutureExt, stream};
@@ -226,8 +227,28 @@ impl Restorer<'_> {
         copies.retain(|copy| {
             !copy.state.is_kept() && !matches!(copy.state, CopyState::Elsewhere | CopyState::Unknown(_))
         });
-        let is_pinned = copies::count(&copies, Counting::Staying) > 0;
-        Ok((copies.iter().map(|copy| copy.peer).collect(), is_pinned && existing.max_depth == pin.max_depth))
+        let holders = copies.iter().map(|copy| copy.peer).collect();
+        for copy in
+            copies.iter().filter(|copy| copy.state.counts(Counting::Staying) && existing.max_depth == pin.max_depth)
+        {
+            if self.reads_whole(copy.peer, pin.cid).await {
+                return Ok((holders, true));
+            }
+        }
+        Ok((holders, false))
+    }
+
+    /// Has a peer read and hash its copy. One of the reference cannot, and is taken at its word.
+    async fn reads_whole(&self, peer: PeerId, cid: Cid) -> bool {
+        let mut pages = self.rpc.stream::<PinTracker::Verify>(Target::Peer(peer), vec![cid]);
+        while let Some(page) = pages.next().await {
+            match page.map(|reports| reports.into_iter().find(|report| report.result != CheckResult::Progress)) {
+                Ok(Some(report)) => return report.result == CheckResult::Whole,
+                Ok(None) => {}
+                Err(error) => return error.is_unknown_call(),
+            }
+        }
+        false
     }
 }
 

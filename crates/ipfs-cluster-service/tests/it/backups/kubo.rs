@@ -63,3 +63,26 @@ fn proc_a_backup_goes_from_embedded_nodes_to_a_peer_with_kubo_and_on_to_kubo_alo
     }
     compare(&alone, &files);
 }
+
+/// Pins a file, and returns its CID and the file of its first leaf.
+fn pinned_file(peer: &Peer, kubo: &RealKubo, bytes: &[u8]) -> (String, std::path::PathBuf) {
+    let cid = kubo.add(&[], bytes).to_string();
+    expect(0, peer.ctl(&["pin", "add", "--wait", &cid]));
+    let leaf = kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"));
+    (cid, leaf)
+}
+
+#[test]
+fn proc_a_restore_heals_a_copy_whose_damage_nobody_has_noticed() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let backups = tempfile::tempdir().expect("a folder");
+    let (peer, _place) = peer_of(&kubo, backups.path());
+    let bytes = crate::tree::bytes(1, 600_000);
+    let (cid, leaf) = pinned_file(&peer, &kubo, &bytes);
+    expect(0, peer.ctl(&["backup", "create"]));
+    std::fs::write(leaf, "rot").expect("written");
+
+    expect(0, peer.ctl(&["backup", "restore"]));
+
+    compare(&kubo, &[(cid, bytes)].into());
+}
