@@ -114,7 +114,7 @@ impl BackupComponent {
                 if self.status().last_backup.is_some() {
                     location::check_is_mounted(&self.config)?;
                 }
-                let backup = create::run(job, &Members::new(rpc.clone())).await?;
+                let backup = create::run(job, &Members::new(rpc.clone(), job.started_at)).await?;
                 tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
                 self.remember(|status| status.last_backup = Some(backup.started_at));
                 Ok(())

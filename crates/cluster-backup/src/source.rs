@@ -6,9 +6,12 @@ use crate::pack::BLOCK_BYTES_MAX;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::config::Settings;
-use cluster_component::rpc::{Accounts, Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{
+    Accounts, Cluster, Consensus, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target,
+};
 use cluster_types::account::Records;
-use cluster_types::{Block, Cid, PeerId, Pin, StateEntry};
+use cluster_types::integrity::ConfirmRequest;
+use cluster_types::{Block, Cid, PeerId, Pin, StateEntry, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -49,6 +52,8 @@ pub(crate) struct Found {
 
 pub(crate) struct Members {
     rpc: Rpc,
+    /// A holder checks a copy once for this number.
+    occasion: u64,
     /// Peers that have failed are asked last.
     failed: RefCell<BTreeSet<PeerId>>,
 }
@@ -70,8 +75,8 @@ impl Found {
 }
 
 impl Members {
-    pub(crate) fn new(rpc: Rpc) -> Self {
-        Self { rpc, failed: RefCell::default() }
+    pub(crate) fn new(rpc: Rpc, started_at: Timestamp) -> Self {
+        Self { rpc, occasion: started_at.unix_nanos().cast_unsigned(), failed: RefCell::default() }
     }
 
     /// Those of these blocks that a member has. Nothing is fetched, and a peer that has failed is not asked again.
@@ -108,6 +113,13 @@ impl Members {
             Ok(())
         };
         timeout(BATCH_WITHIN, read).await.unwrap_or_else(|_| Err(RpcError::new(RpcErrorKind::Unreachable, "timed out")))
+    }
+
+    /// Makes a holder that has not sent a block check its copy in the background, so that it reports and repairs the damage.
+    async fn have_checked(&self, peer: PeerId, cid: Cid) {
+        let request =
+            ConfirmRequest { by: self.rpc.me(), occasion: self.occasion, cids: vec![cid], versions: Vec::new() };
+        let _otherwise_its_scrub_does = self.rpc.call::<PinTracker::Confirm>(Target::Peer(peer), request).await;
     }
 
     /// Has this peer's node fetch the blocks. It keeps them until its next garbage collection.
@@ -152,15 +164,18 @@ impl Source for Members {
         let mut found = Found::default();
         let mut must_fetch = false;
         for peer in self.peers_for(&pin.allocations).await? {
+            let is_holder = pin.allocations.is_empty() || pin.allocations.contains(&peer);
             if let Err(error) = self.ask(peer, found.lacking(cids), &mut found).await {
                 // Peers of the reference and of earlier versions do not have the call.
-                must_fetch |=
-                    error.is_unknown_call() && (pin.allocations.is_empty() || pin.allocations.contains(&peer));
+                must_fetch |= error.is_unknown_call() && is_holder;
                 found.failure.get_or_insert(format!("{peer}: {error}"));
                 self.failed.borrow_mut().insert(peer);
             }
             if found.lacking(cids).is_empty() {
                 return Ok(found);
+            }
+            if is_holder {
+                self.have_checked(peer, pin.cid).await;
             }
         }
         if must_fetch {

@@ -86,3 +86,16 @@ fn proc_a_restore_heals_a_copy_whose_damage_nobody_has_noticed() {
 
     compare(&kubo, &[(cid, bytes)].into());
 }
+
+#[test]
+fn proc_damage_that_a_backup_finds_shows_in_the_status() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let backups = tempfile::tempdir().expect("a folder");
+    let (peer, _place) = peer_of(&kubo, backups.path());
+    let (cid, leaf) = pinned_file(&peer, &kubo, &crate::tree::bytes(1, 600_000));
+    std::fs::write(leaf, "rot").expect("written");
+
+    expect(3, peer.ctl(&["backup", "create"]));
+
+    crate::crdt_cluster::until(&peer, &["status", &cid], |status| status.contains("the copy is damaged"));
+}
