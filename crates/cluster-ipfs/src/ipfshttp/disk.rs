@@ -1,79 +1,112 @@
-//! Tries the disk of the daemon. Kubo answers all other questions without it, also while it hangs or is not mounted.
+//! Tries the disk of the daemon. Kubo keeps its pins and its blocks apart, starts without the latter, and answers all other
+//! questions while their disk hangs or is not mounted.
 
 use super::IpfsHttp;
+use super::pins::cid_of_pin;
 use super::verify::Stored;
 use cluster_component::errors::ConnectorError;
-use cluster_types::{Cid, IpfsPinStatus};
+use cluster_component::refusal::RefusalCause;
+use cluster_types::{Cid, IpfsPinStatus, Pin};
 use parking_lot::Mutex;
-use serde::Deserialize;
 
-/// How many pins are listed to find one whose root is neither inline nor denied.
+/// How many pins of each type are listed for a sample, and how many it has. That is enough to notice an empty disk.
 const LISTED_MAX: usize = 100;
+const SAMPLED_MAX: usize = 8;
 
-/// The pinned root that is read, and whether that has failed the last time.
+/// A pin of the daemon. That of a shard is listed under another CID than that of its node.
+#[derive(Clone)]
+struct Root {
+    cid: Cid,
+    listed: String,
+    kind: &'static str,
+}
+
+/// The root that is read, and whether that has failed the last time.
 #[derive(Default)]
-pub(super) struct Probe(Mutex<Option<(Cid, bool)>>);
+pub(super) struct Probe(Mutex<Option<(Root, bool)>>);
 
 impl Probe {
     /// Prefers the root that was pinned last, which an older state of the disk lacks. One that fails stays.
-    pub(super) fn note_pinned(&self, root: Cid) {
+    pub(super) fn note_pinned(&self, pin: &Pin) {
         let mut known = self.0.lock();
-        if shows_disk(&root) && !matches!(*known, Some((_, true))) {
-            *known = Some((root, false));
+        if pin.max_depth <= 0 && shows_disk(&pin.cid) && !matches!(*known, Some((_, true))) {
+            let kind = if pin.max_depth == 0 { "direct" } else { "recursive" };
+            *known = Some((Root { cid: pin.cid, listed: pin.cid.to_string(), kind }, false));
         }
+    }
+}
+
+impl IpfsHttp {
+    /// Reads one pinned root, and has all copies checked when that begins to fail. It does not return while the disk hangs.
+    pub(super) async fn disk_warning(&self) -> Result<Option<String>, ConnectorError> {
+        let known = self.probe.0.lock().clone();
+        let has_failed = matches!(known, Some((_, true)));
+        let mut tried = self.try_first(known.map(|(root, _)| root)).await?;
+        if tried.is_none() {
+            tried = self.try_first(self.sample().await?).await?;
+        }
+        self.probe.0.lock().clone_from(&tried);
+        let Some((Root { cid, .. }, true)) = tried else { return Ok(None) };
+        if !has_failed {
+            self.report_damaged_blocks();
+        }
+        Ok(Some(format!(
+            "the IPFS daemon cannot read the root of its pin {cid}: before you unpin anything, check that its disk is \
+             mounted, and restart it, because it remembers missing blocks"
+        )))
+    }
+
+    /// Reads a few roots, and has all copies checked if one is missing.
+    pub(super) async fn try_sample(&self) -> Result<(), ConnectorError> {
+        for root in self.sample().await? {
+            if matches!(self.stored(root.cid).await, Ok(Stored::Missing)) {
+                self.report_damaged_blocks();
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The first of these roots that is still pinned and not denied, and whether reading it fails.
+    async fn try_first(&self, roots: impl IntoIterator<Item = Root>) -> Result<Option<(Root, bool)>, ConnectorError> {
+        for root in roots {
+            let tried = async { Ok((self.stored(root.cid).await?, self.held_as(&root.listed, root.kind).await?)) };
+            match tried.await {
+                Ok((_, IpfsPinStatus::Unpinned)) => {}
+                Ok((stored, _)) => {
+                    return Ok(Some((
+                        root,
+                        matches!(stored, Stored::Missing | Stored::Corrupt | Stored::Unreadable(_)),
+                    )));
+                }
+                Err(error) if ConnectorError::refusal(&error) == Some(RefusalCause::Blocked) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn sample(&self) -> Result<Vec<Root>, ConnectorError> {
+        let mut roots = Vec::new();
+        for kind in ["recursive", "direct"] {
+            let mut lines = self.daemon.lines(&format!("pin/ls?stream=true&type={kind}"), self.timeout()).await?;
+            for _ in 0..LISTED_MAX {
+                let Some(row) = self.next_row(&mut lines).await? else { break };
+                roots.extend(cid_of_pin(&row.cid).ok().filter(shows_disk).map(|cid| Root {
+                    cid,
+                    listed: row.cid,
+                    kind,
+                }));
+                if roots.len() == SAMPLED_MAX {
+                    return Ok(roots);
+                }
+            }
+        }
+        Ok(roots)
     }
 }
 
 /// Kubo writes the empty directory by itself.
 fn shows_disk(root: &Cid) -> bool {
     !dag::is_inline(root) && !dag::hash::verify(root, b"\x0a\x02\x08\x01")
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    #[serde(rename = "Cid")]
-    cid: String,
-}
-
-impl IpfsHttp {
-    /// Reads one pinned root, and has all copies checked when that begins to fail. It does not return while the disk hangs.
-    pub(super) async fn disk_warning(&self) -> Result<Option<String>, ConnectorError> {
-        let known = *self.probe.0.lock();
-        let (root, has_failed) = match known {
-            Some(known) if self.is_pinned(known.0).await? => known,
-            _ => match self.first_root().await? {
-                Some(root) => (root, false),
-                None => return Ok(None),
-            },
-        };
-        let stored = self.stored(root).await.inspect_err(|_| *self.probe.0.lock() = None)?;
-        let fails = matches!(stored, Stored::Missing | Stored::Unreadable(_)) && self.is_pinned(root).await?;
-        *self.probe.0.lock() = Some((root, fails));
-        if fails && !has_failed {
-            self.report_damaged_blocks();
-        }
-        Ok(fails.then(|| {
-            format!(
-                "the IPFS daemon cannot read the root of its pin {root}: before you unpin anything, check that its disk is \
-                 mounted, and restart it, because it remembers missing blocks"
-            )
-        }))
-    }
-
-    async fn is_pinned(&self, root: Cid) -> Result<bool, ConnectorError> {
-        Ok(self.held_how(&root, -1).await? == IpfsPinStatus::Recursive)
-    }
-
-    async fn first_root(&self) -> Result<Option<Cid>, ConnectorError> {
-        let mut lines = self.daemon.lines("pin/ls?stream=true&type=recursive", self.timeout()).await?;
-        for _ in 0..LISTED_MAX {
-            let Some(Listed { cid }) = lines.next().await? else { break };
-            if let Some(root) = cid.parse::<Cid>().ok().filter(shows_disk)
-                && self.stored(root).await.is_ok()
-            {
-                return Ok(Some(root));
-            }
-        }
-        Ok(None)
-    }
 }

@@ -276,7 +276,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        self.pin_cid(pin, progress).await.inspect(|()| self.probe.note_pinned(pin.cid))
+        self.pin_cid(pin, progress).await.inspect(|()| self.probe.note_pinned(pin))
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError> {
@@ -391,8 +391,10 @@ impl IpfsConnector for IpfsHttp {
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.refused_checks().await;
-        // Those warnings and the ping show its errors.
-        warnings.extend(self.disk_warning().await.unwrap_or_default());
+        if warnings.is_empty() {
+            let untried = |error| Some(format!("it is not known whether the IPFS daemon can read its disk: {error}"));
+            warnings.extend(self.disk_warning().await.unwrap_or_else(untried));
+        }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         Ok(warnings)
     }

@@ -22,9 +22,9 @@ use std::time::Duration;
 const ORIGINS_MAX: usize = 10;
 
 #[derive(Deserialize)]
-struct PinRow {
+pub(super) struct PinRow {
     #[serde(rename = "Cid")]
-    cid: String,
+    pub(super) cid: String,
     #[serde(rename = "Type", default)]
     kind: String,
 }
@@ -80,7 +80,7 @@ impl IpfsHttp {
     }
 
     /// Reads the next row of a list, with the timeout of a request: if the daemon vanishes, the connection stays open.
-    async fn next_row(&self, lines: &mut Lines) -> Result<Option<PinRow>, ConnectorError> {
+    pub(super) async fn next_row(&self, lines: &mut Lines) -> Result<Option<PinRow>, ConnectorError> {
         let timeout = self.timeout();
         let limit = (!timeout.is_zero()).then_some(timeout);
         in_time(&*self.clock, limit, lines.next()).await.unwrap_or_else(|| {
@@ -297,7 +297,7 @@ impl IpfsHttp {
 /// # Errors
 /// If it is too long, such as a file of 90 bytes that is in its own CID. Kubo can pin such CIDs, but no pinset has
 /// them.
-fn cid_of_pin(text: &str) -> Result<Cid, CidError> {
+pub(super) fn cid_of_pin(text: &str) -> Result<Cid, CidError> {
     text.parse().or_else(|error| dag::cover::shard_of(text).map(Cid).ok_or(error))
 }
 

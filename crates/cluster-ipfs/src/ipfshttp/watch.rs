@@ -2,11 +2,9 @@
 //! pins.
 
 use super::IpfsHttp;
-use super::verify::Stored;
-use cluster_component::component::{Damage, IpfsConnector};
+use cluster_component::component::Damage;
 use cluster_component::pins_lost;
 use cluster_component::ports::{in_time, sleep};
-use cluster_types::IpfsPinStatus;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::sync::Arc;
@@ -43,10 +41,7 @@ struct Sightings {
     was_kept: bool,
 }
 
-/// How many pinned roots are read after a start. That is enough to notice an empty disk.
-const SAMPLED_ROOTS: usize = 8;
-
-/// The pause after the daemon has failed to list them.
+/// The pause after the daemon has failed to list its pins.
 const LISTED_AGAIN: Duration = Duration::from_secs(60);
 
 impl Sightings {
@@ -114,24 +109,14 @@ impl IpfsHttp {
         futures::stream::select(rises(&self.restarts, Damage::Unknown), rises(&self.findings, Damage::Untraced)).boxed()
     }
 
-    /// Kubo keeps its pins and its blocks apart, and starts without the latter. So this reads a few roots after each of its
-    /// starts, and has all copies checked if one is missing.
-    async fn look_for_losses(self: &Arc<Self>) {
+    /// Tries the disk after each start of the daemon.
+    async fn look_for_losses(&self) {
         let mut restarts = self.restarts.subscribe();
         sleep(&*self.clock, ASK_INTERVAL).await;
         loop {
-            let pins = Arc::clone(self).pin_ls(&[IpfsPinStatus::Recursive]).next().await;
-            let Ok(pins) = pins.transpose() else {
+            if self.try_sample().await.is_err() {
                 let _either = in_time(&*self.clock, LISTED_AGAIN, restarts.changed()).await;
-                continue;
-            };
-            for pin in pins.into_iter().flatten().take(SAMPLED_ROOTS) {
-                if matches!(self.stored(pin.cid).await, Ok(Stored::Missing)) {
-                    self.report_damaged_blocks();
-                    break;
-                }
-            }
-            if restarts.changed().await.is_err() {
+            } else if restarts.changed().await.is_err() {
                 return;
             }
         }

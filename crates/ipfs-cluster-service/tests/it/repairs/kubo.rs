@@ -180,3 +180,18 @@ fn proc_a_running_kubo_whose_blocks_vanish_is_not_ok() {
     assert!(peer.ctl(&["health"]).stdout.contains("check that its disk is mounted"));
     until(&peer, &["health"], |health| health.starts_with("critical"));
 }
+
+#[test]
+fn proc_a_kubo_that_has_only_shards_is_not_ok_without_its_blocks_either() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, peer) = peer_of(&kubo, "720h");
+    let path = place.path().join("file");
+    fs::write(&path, "only copy").expect("written");
+    crate::crdt_cluster::can_choose(&peer, 1);
+    assert_eq!(peer.ctl(&["add", "--shard", "--wait", path.to_str().expect("text")]).code, 0);
+    let blocks = kubo.folder().join("blocks");
+
+    fs::rename(&blocks, blocks.with_extension("away")).and_then(|()| fs::create_dir(&blocks)).expect("moved");
+
+    assert!(peer.ctl(&["health"]).stdout.contains("check that its disk is mounted"));
+}
