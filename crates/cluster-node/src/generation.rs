@@ -7,12 +7,14 @@
 use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use crate::folder::Folder;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::StateRead;
 use cluster_component::config::Settings;
-use cluster_component::errors::StateError;
+use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::ports::{Clock, sleep};
-use cluster_component::tasks::blocking;
-use cluster_component::worker::WorkerRecord;
+use cluster_component::tasks::{TaskScope, blocking};
+use cluster_component::worker::{Step, Worker};
 use cluster_component::{file, pins_lost};
 use cluster_core::pinset::digest::of_pin;
 use cluster_types::PinsetDigest;
@@ -52,11 +54,17 @@ impl Generation {
         (!configuration.cluster.follower_mode).then(|| Self { folder: folder.clone(), notes, store })
     }
 
-    /// Notes it if the datastore is in an older state. Call this before that is changed.
+    /// Notes it if the datastore is in an older state, or if a damaged number hides that. Call this before it is changed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
-        let latest = self.latest()?;
-        // An export must still save what is left of a damaged datastore.
-        let Ok(row) = ROW.get(&*self.store) else { return Ok(()) };
+        let (Some(latest), Ok(row)) = (self.latest()?, ROW.get(&*self.store)) else {
+            let own = ROW.get(&*self.store).unwrap_or_default().unwrap_or_default().0;
+            // An export must still save what is left, also from a disk that takes no writes.
+            let again = |()| ROW.set(&*self.store, Some(&(self.latest()?.unwrap_or(own), PinsetDigest::default())));
+            if let Err(error) = self.note_older().and_then(again) {
+                tracing::warn!(%error, "cannot tell whether the datastore is in its latest state");
+            }
+            return Ok(());
+        };
         let (own, digest) = row.unwrap_or_default();
         if own >= latest {
             return Ok(());
@@ -64,23 +72,15 @@ impl Generation {
         // One without a number is new, or from before the upgrade.
         let has_rows = |table| self.store.page(table, Bound::Unbounded, 1).map(|rows| !rows.is_empty());
         if row.is_some() || has_rows(Table::CrdtMeta)? || has_rows(Table::RaftMeta)? {
-            let noted = std::fs::create_dir_all(&self.notes).and_then(|()| pins_lost::note_older(&self.notes));
-            noted.map_err(|error| {
-                StoreError::Io(format!("cannot note that the datastore is in an older state: {error}"))
-            })?;
+            self.note_older()?;
         }
         ROW.set(&*self.store, Some(&(latest, digest)))
     }
 
     /// A peer must run on a full disk, so a failure is only reported.
-    pub(crate) async fn keep_advancing(self, state: Arc<dyn StateRead>, clock: Arc<dyn Clock>, record: WorkerRecord) {
-        loop {
-            match blocking(|| self.advance(&*state)) {
-                Ok(()) => record.succeeded(),
-                Err(error) => record.failed(&error),
-            }
-            sleep(&*clock, ADVANCED_EVERY).await;
-        }
+    pub(crate) fn start(self, state: Arc<dyn StateRead>, clock: &Arc<dyn Clock>, tasks: &TaskScope) {
+        let worker = Advancing { generation: self, state, clock: Arc::clone(clock), pause: Duration::ZERO };
+        tasks.spawn_worker("datastore-generation", clock, Backoff::fixed(ADVANCED_EVERY), Box::new(worker));
     }
 
     pub(crate) fn advance(&self, state: &dyn StateRead) -> Result<(), StateError> {
@@ -91,7 +91,7 @@ impl Generation {
             number = number.saturating_add(1);
             ROW.set(&*self.store, Some(&(number, digest)))?;
         }
-        if number <= self.latest()? {
+        if Some(number) <= self.latest()? {
             return Ok(());
         }
         self.store.sync()?;
@@ -108,11 +108,17 @@ impl Generation {
         })
     }
 
-    fn latest(&self) -> Result<u64, StoreError> {
+    fn note_older(&self) -> Result<(), StoreError> {
+        let noted = std::fs::create_dir_all(&self.notes).and_then(|()| pins_lost::note_older(&self.notes));
+        noted.map_err(|error| StoreError::Io(format!("cannot note that the datastore is in an older state: {error}")))
+    }
+
+    /// `None` if the file has no number.
+    fn latest(&self) -> Result<Option<u64>, StoreError> {
         let path = self.folder.path().join(FILE);
         match std::fs::read(&path) {
-            Ok(text) => Ok(String::from_utf8_lossy(&text).trim().parse().unwrap_or(0)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+            Ok(text) => Ok(String::from_utf8_lossy(&text).trim().parse().ok()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Some(0)),
             Err(error) => Err(StoreError::Io(format!("cannot read {}: {error}", path.display()))),
         }
     }
@@ -126,4 +132,60 @@ pub(crate) fn keeping_number(
     let row = ROW.get(store).unwrap_or_default();
     remove(store)?;
     ROW.set(store, row.as_ref())
+}
+
+struct Advancing {
+    generation: Generation,
+    state: Arc<dyn StateRead>,
+    clock: Arc<dyn Clock>,
+    pause: Duration,
+}
+
+#[async_trait]
+impl Worker for Advancing {
+    async fn wait(&mut self) {
+        sleep(&*self.clock, std::mem::replace(&mut self.pause, ADVANCED_EVERY)).await;
+    }
+
+    async fn step(&mut self) -> Result<Step, ClusterError> {
+        Ok(blocking(|| self.generation.advance(&*self.state)).map(|()| Step::Done)?)
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot record the state of the datastore, retrying");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_peer::state::replicastate::ReplicaState;
+    use cluster_types::store::Batch;
+
+    #[test]
+    fn a_damaged_number_counts_as_an_older_state_once() {
+        for is_in_file in [true, false] {
+            let temp = tempfile::tempdir().unwrap();
+            let store: Arc<dyn Datastore> = Arc::new(cluster_datastore::MemoryStore::default());
+            let generation =
+                Generation { folder: Folder::new(temp.path()), notes: temp.path().into(), store: Arc::clone(&store) };
+            let mut batch = Batch::new();
+            batch.put(Table::Peer, "generation", vec![0xc1]);
+            batch.put(Table::CrdtMeta, "in use", Vec::new());
+            generation.write(7).unwrap();
+            if is_in_file {
+                std::fs::write(temp.path().join(FILE), [0]).unwrap()
+            } else {
+                store.write(batch).unwrap()
+            }
+
+            let noted = [(); 2].map(|()| {
+                generation.check().unwrap();
+                generation.advance(&ReplicaState::new(Arc::clone(&store))).unwrap();
+                std::fs::remove_file(temp.path().join("pins-older")).is_ok()
+            });
+
+            assert_eq!(noted, [true, false]);
+        }
+    }
 }

@@ -100,10 +100,7 @@ impl Node {
                 return Err(error);
             }
             if let Some(generation) = node.generation.clone() {
-                let record = node.tasks.workers().add("datastore-generation", &base.clock);
-                let advancing =
-                    generation.keep_advancing(node.wired.consensus.state(), Arc::clone(&base.clock), record);
-                node.tasks.spawn_until_stopped("datastore-generation", advancing);
+                generation.start(node.wired.consensus.state(), &base.clock, &node.tasks);
             }
             let resting = keep_resting(Arc::clone(&node.store), base.clock);
             node.tasks.spawn_until_stopped("datastore-rest", resting);
