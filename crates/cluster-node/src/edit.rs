@@ -9,7 +9,6 @@ use cluster_component::config::{
 use cluster_embedded::Dht;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::os::unix::fs::{MetadataExt, chown};
 
 /// The bootstrap peers of the public IPFS network. As in Kubo; the last needs no DNS.
 pub const PUBLIC_BOOTSTRAP: [&str; 7] = [
@@ -178,12 +177,7 @@ fn edit(folder: &Folder, change: impl FnOnce(&mut Document) -> Result<(), String
     if after == before {
         return Ok(());
     }
-    let path = folder.service_json();
-    let old = std::fs::metadata(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    folder.write_private(&path, &after.to_text()).map_err(|e| e.to_string())?;
-    // The account of the peer must still read a file that root has changed.
-    let _only_root_can = chown(&path, Some(old.uid()), Some(old.gid()));
-    Ok(())
+    folder.write_private(&folder.service_json(), &after.to_text()).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
