@@ -52,6 +52,7 @@ impl MainCluster {
         self.ping_now().await;
         self.meet_members().await;
         let _its_worker_reports_it = self.load_settings();
+        self.feed.note_settings();
         self.ready.send_replace(true);
         tracing::info!("** IPFS Cluster is READY **");
     }

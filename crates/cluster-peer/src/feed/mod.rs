@@ -30,6 +30,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -44,6 +45,8 @@ const RETRIED_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Feed {
     config: Live<ClusterConfig>,
+    /// Whether this peer has asked the members for the settings that it has missed.
+    has_settings: AtomicBool,
     ledger: Arc<Ledger>,
     is_follower: bool,
     ping_interval: Duration,
@@ -68,6 +71,7 @@ impl Feed {
     pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>, ledger: Arc<Ledger>) -> Self {
         Self {
             config: parts.settings.follow(config),
+            has_settings: AtomicBool::new(false),
             ledger,
             is_follower: config.follower_mode,
             ping_interval: config.monitor_ping_interval.get(),
@@ -118,6 +122,11 @@ impl Feed {
         self.log.borrow().is_some()
     }
 
+    /// Until this is called, nothing leaves the trash: a setting that this peer has missed can keep it for longer.
+    pub(crate) fn note_settings(&self) {
+        self.has_settings.store(true, Ordering::Relaxed);
+    }
+
     /// A follower cannot restore anything.
     fn trash_retention(&self) -> Duration {
         if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
@@ -158,7 +167,9 @@ impl Feed {
     /// Returns the pause before the next move; `None` if there were no events.
     fn move_events(&self, store: &dyn Datastore) -> Result<Option<Duration>, StateError> {
         let mut next_row = lock_blocking(&self.next_row);
-        self.trim_trash()?;
+        if self.has_settings.load(Ordering::Relaxed) {
+            self.trim_trash()?;
+        }
         let mut taken = outbox::take(store, *next_row)?;
         if taken.removal.is_empty() {
             return Ok(None);

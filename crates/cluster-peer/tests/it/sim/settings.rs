@@ -185,3 +185,23 @@ fn a_peer_that_is_cut_off_does_not_take_its_settings_for_the_latest() {
     assert!(has_latest());
     assert_eq!(cluster.peers[2].settings().used().values["cluster.feed_events"], "7");
 }
+
+#[test]
+fn a_peer_that_was_down_keeps_its_trash_by_the_retention_that_it_has_missed() {
+    use cluster_component::component::Pins as _;
+    use futures::TryStreamExt;
+    let mut cluster = Cluster::of(3, &setup(-1, -1));
+    change(&cluster, 0, json!({"trash_retention": "1m"})).expect("changed");
+    let cid = cluster.pin(2, 1).cid;
+    cluster.ask(2, |c| async move { c.unpin(&cid).await }).expect("unpinned");
+    cluster.run(5);
+    cluster.pin(2, 2);
+    cluster.crash(2);
+    change(&cluster, 0, json!({"trash_retention": "1h"})).expect("changed");
+    cluster.run(120);
+
+    cluster.change(2, Peer::start);
+    cluster.run(30);
+
+    assert_eq!(cluster.ask(2, |c| c.trash(Default::default()).try_concat()).expect("listed").len(), 1);
+}
