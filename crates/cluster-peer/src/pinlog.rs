@@ -4,7 +4,6 @@
 use crate::cluster::{ClusterConfig, Parts, REMOVED};
 use crate::turns::{Turn, Turns};
 use cluster_component::component::{Basis, Consensus, Decision, StateRead, Subject, Verdict};
-use cluster_component::config::Settings;
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::ports::{Clock, Network};
 use cluster_component::rpc::Caller;
@@ -287,16 +286,12 @@ impl PinLog {
         Ok(())
     }
 
-    /// A consensus that has no records is no error: the pins alone then say what is followed, or replaced. Settings have no
-    /// other form.
+    /// A consensus that has no records is no error: the pins alone then say what is followed, or replaced.
     async fn submit(&self, mut decision: Decision) -> Result<Verdict, ConsensusError> {
-        let is_setting = |edit: &Edit| matches!(edit, Edit::Record(key, _) if key.starts_with(Settings::PREFIX));
         let verdict = |all: Vec<Verdict>| all.first().copied().unwrap_or(Verdict::Applied);
         if decision.edits.iter().any(|edit| edit.cid().is_none()) {
             match self.consensus.log_decisions(vec![decision.clone()]).await {
-                Err(ConsensusError::Unsupported(_) | ConsensusError::NoRecordsYet)
-                    if !decision.edits.iter().any(is_setting) =>
-                {
+                Err(ConsensusError::Unsupported(_) | ConsensusError::NoRecordsYet) => {
                     decision.edits.retain(|edit| edit.cid().is_some());
                 }
                 logged => return logged.map(verdict),

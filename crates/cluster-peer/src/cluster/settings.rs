@@ -24,6 +24,8 @@ const LOADED_EVERY: Duration = Duration::from_secs(1);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(3);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
+const NOT_IN_FORCE: &str = "the change is not in force: another one has replaced it, or not all raft members are upgraded (see \
+                            `ipfs-cluster-ctl config ls`)";
 const SILENT: &str = "it does not answer, and takes the settings when it is back";
 const UNABLE: &str = "it uses only its service.json: it is a Go peer or an earlier build, or does not trust this peer";
 
@@ -39,18 +41,23 @@ impl SharedSettings for MainCluster {
     async fn change_settings(&self, change: SettingsChange) -> Result<SettingsReport, ClusterError> {
         // With crdt, a change that has not seen the earlier ones can lose against them.
         self.wait_while(Self::awaits_pinset).await?;
+        self.check_first_pinset()?;
         self.parts.consensus.wait_for_sync().await?;
         let decide = async |[]: [Requests; 0]| {
             let records = blocking(|| self.state.records(Settings::PREFIX))?;
             let (edits, keys) = self.parts.settings.edits(&change, &records).map_err(invalid)?;
-            let mut decided = Change::none(keys);
+            let mut decided = Change::none((keys, edits.clone()));
             decided.add_records(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect());
             decided.add_basis(Basis::of_records(Settings::PREFIX, &records));
             Ok(decided)
         };
-        let keys = self.pin_log.change_all([], &["the settings"], decide).await?;
+        let (keys, edits) = self.pin_log.change_all([], &["the settings"], decide).await?;
         self.parts.consensus.wait_for_sync().await?;
         let mut report = self.compare_settings().await?;
+        let records = blocking(|| self.state.records(Settings::PREFIX))?;
+        if edits.iter().any(|(key, value)| records.get(key) != value.as_ref()) {
+            return Err(ClusterError::Invalid(NOT_IN_FORCE.into()));
+        }
         report.settings.retain(|setting| keys.contains(&setting.key));
         Ok(report)
     }
@@ -120,7 +127,8 @@ impl MainCluster {
 
     async fn settings_at(&self, peer: PeerId) -> Result<UsedValues, &'static str> {
         let asking = self.parts.rpc.call::<ClusterRpc::UsedSettings>(Target::Peer(peer), self.parts.rpc.me());
-        let answer = in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await.ok_or(SILENT)?;
+        let both = async { futures::join!(asking, self.parts.consensus.catch_up_with(peer)).0 };
+        let answer = in_time(&*self.parts.clock, ANSWERED_WITHIN, both).await.ok_or(SILENT)?;
         answer.map_err(|error| if error.is_unknown_call() { UNABLE } else { SILENT })
     }
 }

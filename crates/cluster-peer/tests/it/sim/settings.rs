@@ -205,3 +205,16 @@ fn a_peer_that_was_down_keeps_its_trash_by_the_retention_that_it_has_missed() {
 
     assert_eq!(cluster.ask(2, |c| c.trash(Default::default()).try_concat()).expect("listed").len(), 1);
 }
+
+#[test]
+fn a_change_succeeds_only_if_it_wins_against_those_that_its_peer_had_missed() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1)]]);
+    (1..5).for_each(|events| drop(change(&cluster, 0, json!({"feed_events": events})).expect("changed")));
+    cluster.net.heal();
+
+    let changed = change(&cluster, 1, json!({"feed_events": 9}));
+
+    cluster.run(200);
+    assert_eq!(changed.is_ok(), cluster.peers[0].settings().used().values["cluster.feed_events"] == "9");
+}
