@@ -190,7 +190,12 @@ fn less_safe(text: &str, Configuration { cluster, connector, .. }: &Configuratio
         matches!(connector, ConnectorChoice::Embedded(node) if node.unpin_grace.0 == 0 && node.gc_watermark > 0);
     let lacks_delay = !cluster.disable_repinning && cluster.repinning_delay.0 == 0;
     let keys = [
-        (cluster.disable_repinning, "cluster.disable_repinning", "the copies of a lost peer are not replaced", "false"),
+        (
+            cluster.disable_repinning,
+            "cluster.disable_repinning",
+            "the copies of a lost peer are not replaced (only Go peers must keep that)",
+            "false",
+        ),
         (lacks_delay, "cluster.repinning_delay", "each reboot of a peer starts copying its pins", "5m"),
         (
             lacks_grace,
