@@ -18,6 +18,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many names are looked up at a time. One lookup can take a minute.
 const NAMES_AT_ONCE: usize = 16;
@@ -31,7 +32,7 @@ const ONLY_COPIES: &str = "a Go peer or an early build has written its versions,
 impl MainCluster {
     /// Starts to look the names up at regular intervals.
     pub(in crate::cluster) fn start_following(self: &Arc<Self>, tasks: &TaskScope) {
-        let retries = Backoff::fixed(self.config.follow_interval.get());
+        let retries = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         tasks.spawn_worker("cluster-follow", &self.parts.clock, retries, Box::new(Lookups(Arc::clone(self))));
     }
 
