@@ -3,6 +3,7 @@
 
 use crate::calling::Caller;
 use crate::writer::{Order, Orders};
+use cluster_component::backoff::Backoff;
 use cluster_component::component::CatchUp;
 use cluster_component::errors::ConsensusError;
 use cluster_component::ports::{in_time, sleep};
@@ -19,7 +20,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// How long a client waits for the changes.
 const REACHED_WITHIN: Duration = Duration::from_secs(10);
-const COMPARED_EVERY: Duration = Duration::from_millis(20);
+
+/// The pauses between two comparisons. Within a site, a change arrives during the first.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(20));
 
 impl Caller {
     pub(crate) async fn catch_up_with(
@@ -34,12 +37,13 @@ impl Caller {
             _ => return Ok(CatchUp::Unanswered),
         };
         let reached = async {
+            let mut pauses = PAUSES;
             let mut announcement = Some(goal.announcement());
             while !has_reached(orders, &goal).await? {
                 if let Some(announcement) = announcement.take() {
                     orders.send(Order::event(Event::Announced(peer, announcement))).await;
                 }
-                sleep(&*self.clock, COMPARED_EVERY).await;
+                sleep(&*self.clock, pauses.next_pause()).await;
             }
             Ok(CatchUp::Done)
         };

@@ -59,6 +59,9 @@ pub(super) async fn admit(
         listed => listed.map_or(Need::ADMIN, |(_, need)| need),
     };
     let user = guard.admit(from, head, need).await?;
+    if matches!(command, "pin/ls" | "pin/rm" | "pin/update") {
+        guard.await_changes().await;
+    }
     if user.as_ref().is_some_and(|user| user.is_tenant) && READ_PATHS.split(' ').any(|listed| listed == command) {
         // Kubo reads further arguments from a form.
         head.headers.remove(CONTENT_TYPE);

@@ -9,7 +9,6 @@ use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
-use cluster_types::account::Fact;
 use cluster_types::trash::TrashQuery;
 use cluster_types::{Cid, GlobalPinInfo};
 use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests, Timestamp};
@@ -64,13 +63,7 @@ async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(N
         Named { id: RequestId::read(id).map_err(answer::bad_request)?, caller: caller.clone(), is_own: false };
     let cid = named.id.cid;
     let failure = |failed: RpcError| answer::failure(&failed);
-    let read = async || rpc.call::<Cluster::Requests>(Target::Local, cid).await.map_err(failure);
-    let mut found = named.among(&read().await?);
-    // Behind a load balancer, a client asks here for what it has requested at another peer a moment ago.
-    if found.is_none() && rpc.call::<Accounts::WaitFor>(Target::Local, Fact::Request(cid, caller.clone())).await.is_ok()
-    {
-        found = named.among(&read().await?);
-    }
+    let found = named.among(&rpc.call::<Cluster::Requests>(Target::Local, cid).await.map_err(failure)?);
     let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
     let (owner, pin) = found.ok_or_else(gone)?;
     named.is_own = owner == *caller;

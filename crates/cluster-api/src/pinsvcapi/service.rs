@@ -80,6 +80,9 @@ impl Routes for PinningService {
         if let Err(text) = cluster_http::query::refuse_owner(&request.query) {
             return answer::error(StatusCode::BAD_REQUEST, text);
         }
+        if matches!(route, Route::ListPins | Route::GetPin | Route::ReplacePin | Route::RemovePin) {
+            access.guard.await_changes().await;
+        }
         match route {
             Route::ListPins => list::list(&rpc, &caller, &request.query).await,
             Route::AddPin => pins::add(&rpc, &caller, body).await,

@@ -88,6 +88,12 @@ table::routes! {
 }
 
 impl Route {
+    /// Whether its answer depends on pins that the client can have changed at another peer. New pins need not wait for those.
+    pub(super) fn reads_pinset(self) -> bool {
+        let only_adds = matches!(self, Self::Pin | Self::PinPath | Self::Add);
+        self.takes_owner() && !only_adds || matches!(self, Self::Verify | Self::VerifyAll | Self::Du)
+    }
+
     /// Whether the parameter `owner` limits it to the pins of a tenant.
     pub(super) fn takes_owner(self) -> bool {
         let is_about_login = matches!(

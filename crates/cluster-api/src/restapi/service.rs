@@ -97,6 +97,9 @@ impl Routes for RestApi {
                 if let Err(invalid) = request.check(parameters) {
                     return invalid.into();
                 }
+                if route.reads_pinset() || !super::query::first(&request.query, "pin-update").is_empty() {
+                    access.guard.await_changes().await;
+                }
                 let warnings = parameters.warnings(request.method.is_safe(), &request.query);
                 let is_dry_run = request.is_dry_run() && !request.method.is_safe();
                 let mut answer = Self { rpc, ..self.clone() }.dispatch(access, route, argument, request, body).await;

@@ -24,8 +24,8 @@ pub trait Accounts: Send + Sync + 'static {
     /// Whether a trusted peer has it: one that this peer knows, or one at these addresses.
     async fn others_have(&self, fact: Fact, addresses: Vec<Multiaddr>) -> Result<bool, ClusterError>;
 
-    /// Waits a moment while others have something and this peer does not.
-    async fn wait_for(&self, fact: Fact) -> Result<(), ClusterError>;
+    /// Waits a moment for the changes that the connected members have acknowledged.
+    async fn await_changes(&self);
 
     /// What this peer knows of the sizes of CIDs that count for users.
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError>;

@@ -385,8 +385,8 @@ rpc_table! {
         Trusted unary Has (Fact) -> bool = |c, fact| c.accounts.has(fact);
         /// Whether another peer has it.
         Closed unary OthersHave ((Fact, Vec<Multiaddr>)) -> bool = |c, (fact, addresses)| c.accounts.others_have(fact, addresses);
-        /// Waits a moment while it is on its way from another peer.
-        Closed unary WaitFor (Fact) -> () = for _pins |c, fact| c.accounts.wait_for(fact);
+        /// Waits a moment for the changes that the connected members have acknowledged.
+        Closed unary AwaitChanges (()) -> () = for _pins |c, ()| c.accounts.await_changes().map(Ok::<_, RpcError>);
         /// What this peer knows of the sizes of CIDs.
         Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts.sizes(cids);
         /// What each user has pinned.

@@ -4,7 +4,7 @@ use super::{Configured, Need, Refused, User, Users, hosts};
 use crate::server::LoggedUser;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_component::rpc::{Accounts, Cluster, Rpc, Target};
 use cluster_types::Cid;
 use cluster_types::{Multiaddr, Timestamp};
 use futures::future::BoxFuture;
@@ -92,6 +92,14 @@ impl Guard {
         user.map_or_else(|| self.users.rpc.clone(), |user| self.users.rpc.acting_for(user.caller()))
     }
 
+    /// Call this before a request reads the pinset. Its client can have changed that at another peer a moment ago.
+    pub fn await_changes(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let _the_request_reports_a_stopping_peer =
+                self.users.rpc.call::<Accounts::AwaitChanges>(Target::Local, ()).await;
+        })
+    }
+
     /// Checks that a user can read a path, `CID/…` or `/ipfs/CID/…`. That of a tenant must stay below an own pin.
     ///
     /// # Errors
@@ -99,6 +107,7 @@ impl Guard {
     pub fn check_path<'a>(&'a self, user: Option<&'a User>, path: &'a str) -> BoxFuture<'a, Result<(), Refused>> {
         Box::pin(async move {
             let Some(tenant) = user.filter(|user| user.is_tenant) else { return Ok(()) };
+            self.await_changes().await;
             let mut segments = path.strip_prefix("/ipfs/").unwrap_or(path).split('/');
             let root = segments
                 .next()

@@ -77,14 +77,8 @@ impl Accounts for MainCluster {
         Ok(self.any_has(network.connected().into_iter().chain(network.remembered()).collect(), &fact).await)
     }
 
-    async fn wait_for(&self, fact: Fact) -> Result<(), ClusterError> {
-        let arrives = async {
-            while !self.has(fact.clone()).await? && self.any_has(self.parts.network.connected(), &fact).await {
-                sleep(&*self.parts.clock, ASKED_EVERY).await;
-            }
-            Ok(())
-        };
-        in_time(&*self.parts.clock, PATIENCE, arrives).await.unwrap_or(Ok(()))
+    async fn await_changes(&self) {
+        self.pass_barrier().await;
     }
 
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError> {

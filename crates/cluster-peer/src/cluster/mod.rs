@@ -13,6 +13,7 @@
 mod accounts;
 mod alerts;
 mod allocation;
+mod barrier;
 mod change;
 pub mod config;
 mod drain;
@@ -149,6 +150,7 @@ pub struct MainCluster {
     config: ClusterConfig,
     policy: Live<ClusterConfig>,
     loading_settings: Mutex<()>,
+    barrier: barrier::Barrier,
     parts: Parts,
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
@@ -238,6 +240,7 @@ impl MainCluster {
             sharding,
             policy: parts.settings.follow(&config),
             loading_settings: Mutex::default(),
+            barrier: Default::default(),
             config,
             parts,
             state,

@@ -224,7 +224,7 @@ component! {
     later edit_records(RecordEdits) -> Answer<()>;
     later has(Fact) -> Answer<bool>;
     later others_have(Fact, Vec<Multiaddr>) -> Answer<bool>;
-    later wait_for(Fact) -> Answer<()>;
+    later await_changes() -> ();
     later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
     later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Removed>>>;
 }

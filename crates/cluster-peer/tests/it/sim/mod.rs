@@ -22,6 +22,7 @@ mod lost_peers;
 mod membership;
 mod names;
 mod oracle;
+mod own_writes;
 mod peer;
 mod placement;
 mod raft;

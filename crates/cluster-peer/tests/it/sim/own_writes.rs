@@ -1,0 +1,41 @@
+//! A client finds at one peer what another has acknowledged.
+
+use super::cluster::{Cluster, cid};
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::{Accounts as _, Pins as _};
+use std::time::Duration;
+
+fn await_changes(cluster: &Cluster, at: usize) -> Duration {
+    let begun = cluster.scheduler.now();
+    cluster.ask(at, |c| async move { c.await_changes().await });
+    cluster.scheduler.now() - begun
+}
+
+#[test]
+fn each_peer_shows_the_pins_and_the_unpins_that_another_has_acknowledged() {
+    for raft in [None, Some(founded_by(3))] {
+        let cluster = Cluster::of(3, &Setup { raft, ..setup(-1, -1) });
+        cluster.run(30);
+        let mut were_missing = 0;
+        for item in 0..30 {
+            let [first, second, third] = [0, 1, 2].map(|next| usize::from(item + next) % 3);
+            cluster.pin(first, item);
+            were_missing += u8::from(cluster.stored(second, item).is_none());
+            await_changes(&cluster, second);
+            assert!(cluster.stored(second, item).is_some());
+            cluster.ask(second, |c| async move { c.unpin(&cid(item)).await }).expect("unpinned");
+            await_changes(&cluster, third);
+            assert_eq!(cluster.stored(third, item), None);
+        }
+        assert!(were_missing > 0, "nothing had to be waited for");
+    }
+}
+
+#[test]
+fn a_member_that_is_cut_off_delays_at_most_one_of_two_reads() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+
+    assert!(await_changes(&cluster, 0) + await_changes(&cluster, 0) < Duration::from_secs(3));
+}
