@@ -75,7 +75,7 @@ pub(crate) async fn list(access: &Access, request: &ApiRequest) -> Result<Answer
 }
 
 pub(crate) async fn revoke(access: &Access, request: &ApiRequest, id: &str) -> Result<Answer, Refused> {
-    access.guard.revoke_token(caller(request)?, id).await.map(|()| no_content())
+    access.guard.revoke_token(caller(request)?, id).await.map(|unreached| unreached.warn(no_content()))
 }
 
 fn lifetime(access: &Access, request: &ApiRequest) -> Result<Duration, Refused> {

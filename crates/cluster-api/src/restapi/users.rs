@@ -43,11 +43,11 @@ pub(super) async fn set(
 ) -> Result<Answer, Refused> {
     let by = request.user.as_ref();
     let change: UserChange = read(request, body, BODY_MAX).await?;
-    let user = match request.method {
-        Method::POST => access.guard.add_user(by, name, &change).await?,
+    let (user, unreached) = match request.method {
+        Method::POST => (access.guard.add_user(by, name, &change).await?, Default::default()),
         _ => access.guard.change_user(by, name, &change).await?,
     };
-    Ok(changed(by, &user, change.password.is_some()))
+    Ok(unreached.warn(changed(by, &user, change.password.is_some())))
 }
 
 pub(super) async fn password(access: &Access, request: &ApiRequest, body: RequestBody) -> Result<Answer, Refused> {
@@ -55,13 +55,14 @@ pub(super) async fn password(access: &Access, request: &ApiRequest, body: Reques
     let mut change: UserChange = read(request, body, BODY_MAX).await?;
     let password = change.password.take().filter(|_| change == UserChange::default());
     let password = password.ok_or_else(|| invalid(r#"the body must be {"password": "…"}, and nothing else"#))?;
-    Ok(changed(by, &access.guard.change_password(by, password).await?, true))
+    let (user, unreached) = access.guard.change_password(by, password).await?;
+    Ok(unreached.warn(changed(by, &user, true)))
 }
 
 pub(super) async fn remove(access: &Access, request: &ApiRequest, name: &str) -> Result<Answer, Refused> {
-    access.guard.remove_user(request.user.as_ref(), name).await?;
+    let unreached = access.guard.remove_user(request.user.as_ref(), name).await?;
     tracing::info!(target: "restapi", name, by = request.user.as_ref().map(|by| &by.name), "a user was removed");
-    Ok(answer::no_content())
+    Ok(unreached.warn(answer::no_content()))
 }
 
 pub(super) async fn usage(api: &RestApi) -> Answer {

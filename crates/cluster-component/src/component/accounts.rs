@@ -6,7 +6,7 @@ use crate::errors::{ClusterError, ConnectorError};
 use async_trait::async_trait;
 use cluster_types::account::{Fact, RecordEdits, Records, Size};
 use cluster_types::trash::Removed;
-use cluster_types::{Cid, Multiaddr, Owner, Pin};
+use cluster_types::{Cid, Multiaddr, Owner, PeerId, Pin};
 use std::sync::Arc;
 
 /// The records of users. Errors are as [`ClusterError`] says.
@@ -15,8 +15,8 @@ pub trait Accounts: Send + Sync + 'static {
     /// The records whose keys begin with `prefix`. Without one, those of sizes are left out.
     async fn records(&self, prefix: String) -> Result<Records, ClusterError>;
 
-    /// Changes records durably, and waits a moment until the members that answer have the change too.
-    async fn edit_records(&self, edits: RecordEdits) -> Result<(), ClusterError>;
+    /// Changes records durably, and waits a moment until the members that answer have the change too. Returns the others.
+    async fn edit_records(&self, edits: RecordEdits) -> Result<Vec<PeerId>, ClusterError>;
 
     /// Whether this peer has something.
     async fn has(&self, fact: Fact) -> Result<bool, ClusterError>;

@@ -379,8 +379,8 @@ rpc_table! {
     Accounts {
         /// The records of the cluster whose keys have this prefix.
         Closed unary Records (String) -> RecordsOf = |c, prefix| c.accounts.records(prefix);
-        /// Changes records.
-        Closed unary EditRecords (RecordEdits) -> () = |c, edits| c.accounts.edit_records(edits);
+        /// Changes records, and returns the members that lack the change.
+        Closed unary EditRecords (RecordEdits) -> Vec<PeerId> = |c, edits| c.accounts.edit_records(edits);
         /// Whether this peer has a record, a request or a block.
         Trusted unary Has (Fact) -> bool = |c, fact| c.accounts.has(fact);
         /// Whether another peer has it.

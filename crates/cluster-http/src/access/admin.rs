@@ -1,6 +1,6 @@
 //! Adds, changes and removes the users of the cluster. The caller has checked that an admin asks for it.
 
-use super::{Guard, Password, Proof, Refused, User, random_hex};
+use super::{Guard, Password, Proof, Refused, Unreached, User, random_hex};
 use cluster_types::access::Role;
 use cluster_types::account::{self, Account, NO_USERS_FOR, Records, USERS};
 use cluster_types::user::{Rights, UserChange, UserInfo, check_name};
@@ -60,7 +60,12 @@ impl Guard {
     ///
     /// # Errors
     /// When there is no such user, the change is invalid, or it would leave no admin.
-    pub async fn change_user(&self, by: Option<&User>, name: &str, change: &UserChange) -> Result<UserInfo, Refused> {
+    pub async fn change_user(
+        &self,
+        by: Option<&User>,
+        name: &str,
+        change: &UserChange,
+    ) -> Result<(UserInfo, Unreached), Refused> {
         let (hash, chosen) = match &change.password {
             Some(password) => self.hash(name, password).await.map(|(hash, chosen)| (Some(hash), chosen))?,
             None => (None, String::new()),
@@ -81,14 +86,14 @@ impl Guard {
         if hash.is_some() {
             edits.extend(self.users.token_removals(name, |_| true).await?);
         }
-        self.users.edit(edits).await.map(|()| info(name, rights, chosen))
+        self.users.edit(edits).await.map(|unreached| (info(name, rights, chosen), unreached))
     }
 
     /// Sets the caller's own password, whatever the role.
     ///
     /// # Errors
     /// Unless a user of the cluster has logged in with the present one.
-    pub async fn change_password(&self, by: Option<&User>, password: String) -> Result<UserInfo, Refused> {
+    pub async fn change_password(&self, by: Option<&User>, password: String) -> Result<(UserInfo, Unreached), Refused> {
         let user = by
             .filter(|user| user.is_of_cluster())
             .ok_or_else(|| invalid("this login is not a user of the cluster: see `users` in service.json"))?;
@@ -107,7 +112,7 @@ impl Guard {
     ///
     /// # Errors
     /// When there is no such user, or it would leave no admin.
-    pub async fn remove_user(&self, by: Option<&User>, name: &str) -> Result<(), Refused> {
+    pub async fn remove_user(&self, by: Option<&User>, name: &str) -> Result<Unreached, Refused> {
         let _one_at_a_time = self.users.changing.lock().await;
         let (account, records) = self.account(name).await?;
         let account = account.ok_or_else(unknown)?;

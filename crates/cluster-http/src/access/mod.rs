@@ -28,6 +28,27 @@ use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use std::time::Duration;
 
+/// The members that have not confirmed a change of users or tokens.
+#[derive(Debug, Default)]
+pub struct Unreached(Vec<cluster_types::PeerId>);
+
+impl Unreached {
+    /// Names them in a header `Warning`.
+    pub fn warn<B>(&self, mut response: http::Response<B>) -> http::Response<B> {
+        /// Reverse proxies limit the size of headers.
+        const NAMED_MAX: usize = 16;
+        let peers = Vec::from_iter(self.0.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
+        let text = format!(
+            "299 - \"members that lack this change, and can accept the earlier login until they have it: {} ({peers})\"",
+            self.0.len()
+        );
+        if let Some(value) = http::HeaderValue::try_from(text).ok().filter(|_| !self.0.is_empty()) {
+            response.headers_mut().append(http::header::WARNING, value);
+        }
+        response
+    }
+}
+
 /// What a route requires of a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Need {

@@ -2,7 +2,7 @@
 //! one back. An ID begins with a hash of the user's name.
 
 use super::token_file::{Stored, check_count, is_current};
-use super::{Guard, Refused, User, Users, admin, random_hex};
+use super::{Guard, Refused, Unreached, User, Users, admin, random_hex};
 use cluster_types::access::{Role, TokenInfo};
 use cluster_types::account::{RecordEdits, TOKENS};
 use http::StatusCode;
@@ -49,7 +49,7 @@ impl Users {
         let (stored, created) =
             Stored::issue(TokenInfo { id: digits_of(&info.user) + &random_hex(RANDOM_BYTES)?, ..info }, hash)?;
         edits.extend(key_of(&created.id).map(|key| (key, Some(cluster_types::json::to_go_json(&stored)))));
-        self.edit(edits).await.map(|()| created)
+        self.edit(edits).await.map(|_| created)
     }
 }
 
@@ -109,7 +109,7 @@ impl Guard {
     ///
     /// # Errors
     /// When the user manages no such token, or the change cannot be stored.
-    pub async fn revoke_token(&self, user: &User, id: &str) -> Result<(), Refused> {
+    pub async fn revoke_token(&self, user: &User, id: &str) -> Result<Unreached, Refused> {
         if !self.list_tokens(user).await?.iter().any(|token| token.id == id) {
             return Err(Refused::new(
                 StatusCode::NOT_FOUND,
@@ -118,7 +118,10 @@ impl Guard {
         }
         match key_of(id) {
             Some(key) => self.users.edit(vec![(key, None)]).await,
-            None => self.configured().map_or(Ok(()), |configured| configured.tokens.revoke(id)),
+            None => self
+                .configured()
+                .map_or(Ok(()), |configured| configured.tokens.revoke(id))
+                .map(|()| Unreached::default()),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::hashing::Hashing;
 use super::token_file::{Stored, id_in};
 use super::tokens::key_of;
-use super::{Password, Proof, Refused, User};
+use super::{Password, Proof, Refused, Unreached, User};
 use cluster_component::component::Component;
 use cluster_component::errors::StartError;
 use cluster_component::ports::Clock;
@@ -136,8 +136,8 @@ impl Users {
         Ok(self.rpc.call::<Accounts::Records>(Target::Local, prefix).await?)
     }
 
-    pub(super) async fn edit(&self, edits: RecordEdits) -> Result<(), Refused> {
-        Ok(self.rpc.call::<Accounts::EditRecords>(Target::Local, edits).await?)
+    pub(super) async fn edit(&self, edits: RecordEdits) -> Result<Unreached, Refused> {
+        Ok(Unreached(self.rpc.call::<Accounts::EditRecords>(Target::Local, edits).await?))
     }
 
     /// A user who can log in.

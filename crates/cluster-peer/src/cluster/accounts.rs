@@ -33,10 +33,10 @@ impl Accounts for MainCluster {
         Ok(self.reads.run(read).await.ok_or(ClusterError::Shutdown)??)
     }
 
-    async fn edit_records(&self, edits: RecordEdits) -> Result<(), ClusterError> {
+    async fn edit_records(&self, edits: RecordEdits) -> Result<Vec<PeerId>, ClusterError> {
         self.pin_log.check_writable()?;
         let Some((last, exists)) = edits.last().map(|(key, value)| (Fact::Record(key.clone()), value.is_some())) else {
-            return Ok(());
+            return Ok(Vec::new());
         };
         self.parts
             .consensus
@@ -44,17 +44,15 @@ impl Accounts for MainCluster {
             .await?;
         self.parts.consensus.wait_for_sync().await?;
         let arrives = async |peer| {
-            while self.ask_for(peer, last.clone()).await == Some(!exists) {
+            while self.ask_for(peer, last.clone()).await? != exists {
                 sleep(&*self.parts.clock, ASKED_EVERY).await;
             }
+            Some(peer)
         };
-        in_time(
-            &*self.parts.clock,
-            PATIENCE,
-            join_all(self.trusted(self.parts.network.connected()).into_iter().map(arrives)),
-        )
-        .await;
-        Ok(())
+        let connected = self.trusted(self.parts.network.connected()).into_iter();
+        let reached = join_all(connected.map(|peer| in_time(&*self.parts.clock, PATIENCE, arrives(peer)))).await;
+        let members = self.trusted(self.roster.voters().await?).into_iter();
+        Ok(members.filter(|peer| !reached.contains(&Some(Some(*peer)))).collect())
     }
 
     async fn has(&self, fact: Fact) -> Result<bool, ClusterError> {

@@ -221,7 +221,7 @@ component! {
         fn tenant(self: Arc<Self>, _: Owner) -> Arc<dyn component::Pins> { not_recorded() }
     }
     later records(String) -> Answer<Records>;
-    later edit_records(RecordEdits) -> Answer<()>;
+    later edit_records(RecordEdits) -> Answer<Vec<PeerId>>;
     later has(Fact) -> Answer<bool>;
     later others_have(Fact, Vec<Multiaddr>) -> Answer<bool>;
     later await_changes() -> ();
