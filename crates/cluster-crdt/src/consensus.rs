@@ -521,6 +521,13 @@ impl Consensus for CrdtConsensus {
         }
     }
 
+    async fn catch_up_with_records(&self, peer: PeerId) -> Result<CatchUp, ConsensusError> {
+        if !self.trusts(&peer) {
+            return Ok(CatchUp::Unanswered);
+        }
+        self.caller().catch_up_with(peer, Space::Records, &self.orders()?).await
+    }
+
     fn has_heard_from(&self, peer: &PeerId) -> bool {
         self.shared.heard.lock().contains(peer)
     }

@@ -1,7 +1,7 @@
 //! The one way in which requests are changed: read those of a CID, decide, and write unless they have changed meanwhile.
 //! It also decides whether this peer can change the pinset at all.
 
-use crate::cluster::{ClusterConfig, Parts, REMOVED};
+use crate::cluster::{ClusterConfig, Parts, REMOVED, UNTRUSTED};
 use crate::turns::{Turn, Turns};
 use cluster_component::component::{Basis, Consensus, Decision, StateRead, Subject, Verdict};
 use cluster_component::errors::{ClusterError, ConsensusError};
@@ -13,6 +13,7 @@ use cluster_core::pinset::follow;
 use cluster_core::pinset::following::Following;
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin, Requests, Timestamp};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// For how long a change is decided again. Raft lets the members take turns, so it normally needs a few attempts.
@@ -79,6 +80,7 @@ impl<T> Change<T> {
 pub(crate) struct PinLog {
     me: PeerId,
     is_follower: bool,
+    is_untrusted: AtomicBool,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     network: Arc<dyn Network>,
@@ -93,6 +95,7 @@ impl PinLog {
         Self {
             me: parts.rpc.me(),
             is_follower: config.follower_mode,
+            is_untrusted: AtomicBool::new(false),
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             network: Arc::clone(&parts.network),
@@ -109,7 +112,17 @@ impl PinLog {
         if self.consensus.has_left(&self.me) {
             return Err(ClusterError::NotReady(REMOVED));
         }
+        self.check_trusted()?;
         self.check_identity()
+    }
+
+    pub(crate) fn set_untrusted(&self, is_untrusted: bool) {
+        self.is_untrusted.store(is_untrusted, Ordering::Relaxed);
+    }
+
+    /// Fails if the members would ignore a change.
+    pub(crate) fn check_trusted(&self) -> Result<(), ClusterError> {
+        if self.is_untrusted.load(Ordering::Relaxed) { Err(ClusterError::NotReady(UNTRUSTED)) } else { Ok(()) }
     }
 
     pub(crate) fn refuse_if_follower(&self) -> Result<(), ClusterError> {

@@ -11,6 +11,7 @@ pub mod access;
 pub mod account;
 pub mod add;
 pub mod address;
+pub mod admission;
 pub mod backup;
 pub mod block;
 pub mod bulk;

@@ -5,6 +5,7 @@ use super::{Pins, ProgressSink};
 use crate::errors::{ClusterError, ConnectorError};
 use async_trait::async_trait;
 use cluster_types::account::{Fact, RecordEdits, Records, Size};
+use cluster_types::admission::Standing;
 use cluster_types::trash::Removed;
 use cluster_types::{Cid, Multiaddr, Owner, PeerId, Pin};
 use std::sync::Arc;
@@ -26,6 +27,13 @@ pub trait Accounts: Send + Sync + 'static {
 
     /// Waits a moment for the changes that the connected members have acknowledged.
     async fn await_changes(&self);
+
+    /// Gets the records that this peer has missed before its start, from the members that it can reach. It joins those at these
+    /// addresses.
+    async fn await_records(&self, addresses: Vec<Multiaddr>) -> Standing;
+
+    /// Where another peer stands with this one.
+    async fn standing_of(&self, peer: PeerId) -> Result<Standing, ClusterError>;
 
     /// What this peer knows of the sizes of CIDs that count for users.
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError>;

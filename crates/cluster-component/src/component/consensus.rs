@@ -211,6 +211,14 @@ pub trait Consensus: Component {
         Ok(CatchUp::Done)
     }
 
+    /// The same for its records alone, which can be far fewer.
+    ///
+    /// # Errors
+    /// When they do not arrive in time.
+    async fn catch_up_with_records(&self, peer: PeerId) -> Result<CatchUp, ConsensusError> {
+        self.catch_up_with(peer).await
+    }
+
     /// Whether it has learned since its start which changes this peer has. Until then, it can lack them without being
     /// [behind](Self::behind). The default is for a consensus that knows that when it is [ready](Self::ready).
     fn has_heard_from(&self, _peer: &PeerId) -> bool {

@@ -25,6 +25,7 @@ use crate::content::Content as ContentOf;
 use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
+use cluster_types::admission::Standing;
 use cluster_types::backup::{BackupHealth, BackupOrder};
 use cluster_types::copies::PinVersion;
 use cluster_types::event::{FeedRequest, UserEvent};
@@ -387,6 +388,11 @@ rpc_table! {
         Closed unary OthersHave ((Fact, Vec<Multiaddr>)) -> bool = |c, (fact, addresses)| c.accounts.others_have(fact, addresses);
         /// Waits a moment for the changes that the connected members have acknowledged.
         Closed unary AwaitChanges (()) -> () = for _pins |c, ()| c.accounts.await_changes().map(Ok::<_, RpcError>);
+        /// Gets the records that this peer has missed before its start.
+        Closed unary AwaitRecords (Vec<Multiaddr>) -> Standing = |c, addresses| c.accounts.await_records(addresses).map(Ok::<_, RpcError>);
+        // Open, because it is for peers that are not trusted.
+        /// Where a peer stands with this one.
+        Open unary StandingOf (PeerId) -> Standing = |c, peer| c.accounts.standing_of(peer);
         /// What this peer knows of the sizes of CIDs.
         Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts.sizes(cids);
         /// What each user has pinned.

@@ -60,6 +60,7 @@ fn method_policies_match_the_reference() {
         "PinTracker.Holds",
         "PinTracker.Confirm",
         "Cluster.PinVersions",
+        "Accounts.StandingOf",
         "Consensus.PublicMessage",
     ];
     let trusted = [

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_component::rpc::{Accounts, Cluster, Rpc, Target};
 use cluster_types::Cid;
+use cluster_types::admission::Standing;
 use cluster_types::{Multiaddr, Timestamp};
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -149,6 +150,7 @@ impl Guard {
         need: Need,
     ) -> BoxFuture<'a, Result<Option<User>, Refused>> {
         Box::pin(async move {
+            let standing = self.users.standing().await?;
             if self.login != Login::Section {
                 self.users.look_for_any().await?;
             }
@@ -159,9 +161,13 @@ impl Guard {
                     .try_for_each(|names| hosts::check(from, &request.headers, names))
                     .map(|()| None);
             }
-            let user = self
-                .log_in(from, request.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or(""))
-                .await?;
+            let header = request.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or("");
+            let user = self.log_in(from, header).await;
+            if self.has_cluster_users() && !header.is_empty() && !user.as_ref().is_ok_and(|user| !user.is_of_cluster())
+            {
+                check_records(standing)?;
+            }
+            let user = user?;
             request.extensions.get::<LoggedUser>().iter().for_each(|logged| logged.set(user.caller().actor));
             let reason = if user.role < need.role {
                 format!("this request needs the role {}, and this login has the role {}", need.role, user.role)
@@ -227,6 +233,16 @@ impl Guard {
             user => Ok(user),
         }
     }
+}
+
+/// Records that can be outdated neither admit nor refuse a login.
+fn check_records(standing: Standing) -> Result<(), Refused> {
+    let reason = match standing {
+        Standing { is_untrusted: true, .. } => "the members do not trust this peer, so it gets no users (see its log)",
+        Standing { lacks_records: true, .. } => "this peer is still receiving the users of its cluster (retry)",
+        _ => return Ok(()),
+    };
+    Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, reason))
 }
 
 fn basic(encoded: &str) -> Option<(String, String)> {

@@ -11,6 +11,7 @@ use cluster_component::rpc::{Accounts, Rpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
 use cluster_types::account::{self, Account, Fact, HAS_USERS, NO_USERS_FOR, RecordEdits, Records};
+use cluster_types::admission::Standing;
 use cluster_types::user::check_name;
 use cluster_types::{Multiaddr, Timestamp};
 use parking_lot::Mutex;
@@ -37,6 +38,8 @@ pub struct Users {
     exist: AtomicBool,
     /// Until when this peer relies on there being none.
     none_until: Mutex<Duration>,
+    /// Where it stands with the members, and until when it relies on that.
+    standing: Mutex<(Standing, Duration)>,
     /// The members that this peer joins, and whether its first request has asked the others.
     members: Vec<Multiaddr>,
     has_asked: OnceCell<()>,
@@ -50,7 +53,7 @@ impl std::fmt::Debug for Users {
     }
 }
 
-/// Notices the first user also at a peer that gets no requests.
+/// Notices the first user, and a lack of trust, also at a peer that gets no requests.
 #[async_trait::async_trait]
 impl Component for Users {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
@@ -58,9 +61,11 @@ impl Component for Users {
             tracing::info!("the APIs need a login, because {} says that the cluster has users", self.mark.display());
         }
         tasks.spawn_until_stopped("users", async move {
-            while !self.exist() {
+            loop {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                let _retried = self.look_here().await;
+                if self.standing().await.is_ok() && !self.exist() {
+                    let _retried = self.look_here().await;
+                }
             }
         });
         Ok(())
@@ -83,6 +88,7 @@ impl Users {
             exist: mark.exists().into(),
             mark,
             none_until,
+            standing: Mutex::default(),
             members,
             has_asked,
             passwords,
@@ -93,6 +99,18 @@ impl Users {
     #[must_use]
     pub fn exist(&self) -> bool {
         self.exist.load(Ordering::Relaxed)
+    }
+
+    /// Waits a moment for the records that this peer has missed before its start.
+    pub(super) async fn standing(&self) -> Result<Standing, Refused> {
+        let (known, until) = *self.standing.lock();
+        if self.clock.now().mono < until {
+            return Ok(known);
+        }
+        let standing = self.rpc.call::<Accounts::AwaitRecords>(Target::Local, self.members.clone()).await?;
+        self.note(standing.has_users);
+        *self.standing.lock() = (standing, self.clock.now().mono + NO_USERS_FOR);
+        Ok(standing)
     }
 
     /// Brings [`exist`](Self::exist) up to date. A peer that has just started can lack the records, so it asks too.

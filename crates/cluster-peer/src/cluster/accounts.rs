@@ -10,7 +10,8 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Accounts as AccountsRpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
-use cluster_types::account::{Account, Fact, RecordEdits, Records, Size, USERS};
+use cluster_types::account::{Account, Fact, HAS_USERS, RecordEdits, Records, Size, USERS};
+use cluster_types::admission::Standing;
 use cluster_types::space::SIZE_RECORDS;
 use cluster_types::trash::Removed;
 use cluster_types::user::{Rights, Usage};
@@ -77,6 +78,19 @@ impl Accounts for MainCluster {
 
     async fn await_changes(&self) {
         self.pass_barrier().await;
+    }
+
+    async fn await_records(&self, addresses: Vec<Multiaddr>) -> Standing {
+        self.check_standing(&addresses).await
+    }
+
+    async fn standing_of(&self, peer: PeerId) -> Result<Standing, ClusterError> {
+        self.pin_log.refuse_if_follower()?;
+        self.load_settings()?;
+        let mut standing = Standing::default();
+        standing.is_untrusted = !self.parts.consensus.trusts(&peer);
+        standing.has_users = self.has(Fact::Record(HAS_USERS.into())).await?;
+        Ok(standing)
     }
 
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError> {

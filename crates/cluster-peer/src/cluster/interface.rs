@@ -347,7 +347,8 @@ impl Reports for MainCluster {
 
     async fn own_problems(&self) -> Result<Vec<Problem>, ClusterError> {
         let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
-        let mut problems = self.health.own_problems(self.check_ready(), &workers).await;
+        let mut problems =
+            self.health.own_problems(self.pin_log.check_trusted().and_then(|()| self.check_ready()), &workers).await;
         problems.extend(self.pinset_problem());
         problems.extend(self.replaced_problem().await);
         Ok(problems)

@@ -46,6 +46,7 @@ mod settings;
 mod sharded;
 mod sizes;
 mod source;
+mod standing;
 mod status;
 mod successor;
 mod tenant;
@@ -56,6 +57,7 @@ mod verify;
 pub use config::ClusterConfig;
 pub use early_uploads::{is_upload, keep_root, release_roots};
 pub use follow::names_for_export;
+pub(crate) use standing::UNTRUSTED;
 
 use crate::census::Census;
 use crate::drain::OwnDrain;
@@ -151,6 +153,7 @@ pub struct MainCluster {
     policy: Live<ClusterConfig>,
     loading_settings: Mutex<()>,
     barrier: barrier::Barrier,
+    inquiry: tokio::sync::Mutex<standing::Inquiry>,
     parts: Parts,
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
@@ -241,6 +244,7 @@ impl MainCluster {
             policy: parts.settings.follow(&config),
             loading_settings: Mutex::default(),
             barrier: Default::default(),
+            inquiry: Default::default(),
             config,
             parts,
             state,

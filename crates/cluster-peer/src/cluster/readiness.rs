@@ -135,8 +135,7 @@ impl MainCluster {
     /// Returns when this peer can place pins at the members that run, and no pinset is known to be on its way.
     pub(super) async fn meet_members(&self) {
         self.connect_contacts().await;
-        let ask = async |peer| self.is_running(peer).await.then_some(peer);
-        let running = Vec::from_iter(join_all(self.known_members().into_iter().map(ask)).await.into_iter().flatten());
+        let running = self.running_members().await;
         while self.are_metrics_of_any_coming(&running).await {
             sleep(&*self.parts.clock, LOOK_EVERY).await;
         }
@@ -216,6 +215,11 @@ impl MainCluster {
             .filter(|peer| consensus.trusts(peer));
         let all = trusted.chain(self.awaited.lock().clone().into_iter().flatten());
         all.filter(|peer| !consensus.has_left(peer) && seen.insert(*peer)).take(ASKED_MAX).collect()
+    }
+
+    pub(super) async fn running_members(&self) -> Vec<PeerId> {
+        let ask = async |peer| self.is_running(peer).await.then_some(peer);
+        join_all(self.known_members().into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     async fn is_running(&self, peer: PeerId) -> bool {

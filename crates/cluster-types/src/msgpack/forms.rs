@@ -4,6 +4,7 @@ use super::read::{Known, Malformed, Reader};
 use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
 use crate::account::{Fact, Size};
+use crate::admission::Standing;
 use crate::backup::BackupHealth;
 use crate::copies::PinVersion;
 use crate::explain::Announcement;
@@ -174,6 +175,7 @@ as_json! {
     PinVersion, "version of a pin";
     Problem, "problem";
     UsedValues, "settings";
+    Standing, "standing of a peer";
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";

@@ -11,6 +11,7 @@ use crate::rpc::{Components, RpcError};
 use crate::tasks::TaskScope;
 use bytes::Bytes;
 use cluster_types::account::{Fact, RecordEdits, Records, Size};
+use cluster_types::admission::Standing;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
@@ -225,6 +226,8 @@ component! {
     later has(Fact) -> Answer<bool>;
     later others_have(Fact, Vec<Multiaddr>) -> Answer<bool>;
     later await_changes() -> ();
+    later await_records(Vec<Multiaddr>) -> Standing;
+    later standing_of(PeerId) -> Answer<Standing>;
     later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
     later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Removed>>>;
 }

@@ -1,7 +1,7 @@
 //! A client finds at one peer what another has acknowledged.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Setup, setup};
+use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Accounts as _, Pins as _};
 use std::time::Duration;
@@ -38,4 +38,25 @@ fn a_member_that_is_cut_off_delays_at_most_one_of_two_reads() {
     cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
 
     assert!(await_changes(&cluster, 0) + await_changes(&cluster, 0) < Duration::from_secs(3));
+}
+
+#[test]
+fn a_revocation_names_a_member_that_is_down_which_has_it_before_it_admits_anybody() {
+    for raft in [None, Some(founded_by(3))] {
+        let mut cluster = Cluster::of(3, &Setup { raft, ..setup(-1, -1) });
+        cluster.run(30);
+        let set = |cluster: &Cluster, value| {
+            cluster.ask(0, |c| async move { c.edit_records(vec![("token".into(), value)]).await })
+        };
+        assert_eq!(set(&cluster, Some(vec![1])), Ok(Vec::new()));
+        cluster.run(5);
+        cluster.crash(2);
+        cluster.run(30);
+        assert_eq!(set(&cluster, None), Ok(vec![cluster.id(2)]));
+
+        cluster.change(2, Peer::start);
+        let standing = cluster.ask(2, |c| async move { c.await_records(Vec::new()).await });
+
+        assert_eq!((standing.lacks_records, cluster.peers[2].consensus().state().record("token")), (false, Ok(None)));
+    }
 }

@@ -1,0 +1,180 @@
+//! What a peer that has started needs before it admits clients: the users and the settings that it has missed, and the trust of
+//! its *sponsors*, the members through which it has joined. No other peer can make it refuse its clients.
+
+use super::MainCluster;
+use cluster_component::component::{CatchUp, Leadership};
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{Accounts, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
+use cluster_types::admission::Standing;
+use cluster_types::store::{StoredValue, Table};
+use cluster_types::{Multiaddr, PeerId};
+use futures::future::join_all;
+use multiaddr::Protocol;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// What a peer says that its sponsors do not trust.
+pub(crate) const UNTRUSTED: &str = "the members do not trust this peer, so it accepts no changes and gets no users: run `ipfs-cluster-ctl \
+                                    peers invite` at a member and its command here, or add this peer to their \
+                                    consensus.crdt.trusted_peers";
+
+/// The sponsors that do not trust this peer. A restart without `--join` must not forget them.
+const REFUSING: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"untrusted-by");
+
+/// A member that does not answer in this time counts as down.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long a peer that has started waits for a leader.
+const LED_WITHIN: Duration = Duration::from_secs(5);
+
+/// The pause before a member is asked again that is down, or does not trust this peer.
+const ASKED_EVERY: Duration = Duration::from_secs(5);
+
+/// What the members have answered since the start.
+#[derive(Default)]
+pub(super) struct Inquiry {
+    /// `None` before the first round.
+    sponsors: Option<BTreeSet<PeerId>>,
+    /// When each connected member is asked again.
+    due_at: BTreeMap<PeerId, Duration>,
+    /// The members whose records are here.
+    received: BTreeSet<PeerId>,
+    refusing: BTreeSet<PeerId>,
+    standing: Standing,
+    /// A round counts for all callers that have waited for it.
+    answered_at: Duration,
+}
+
+enum Reply {
+    Received,
+    Receiving {
+        has_users: bool,
+    },
+    Refused {
+        has_users: bool,
+    },
+    /// It has no records: it runs the reference, or is a follower.
+    Unable,
+    Silent,
+}
+
+impl MainCluster {
+    pub(super) async fn check_standing(&self, addresses: &[Multiaddr]) -> Standing {
+        let asked_at = self.parts.clock.now().mono;
+        let mut inquiry = self.inquiry.lock().await;
+        let is_open = inquiry.received.is_empty()
+            || inquiry.standing.lacks_records
+            || inquiry.sponsors.iter().flatten().any(|peer| !inquiry.received.contains(peer));
+        if is_open && inquiry.answered_at <= asked_at && !self.config.follower_mode {
+            match self.parts.consensus.leadership() {
+                Leadership::EveryPeer => self.ask_members(&mut inquiry, addresses).await,
+                _ => self.ask_leader(&mut inquiry).await,
+            }
+            inquiry.answered_at = self.parts.clock.now().mono;
+        }
+        inquiry.standing
+    }
+
+    /// Without a leader nothing can be revoked, and the operator must get in.
+    async fn ask_leader(&self, inquiry: &mut Inquiry) {
+        let consensus = &self.parts.consensus;
+        let has_leader = || consensus.leadership() != Leadership::Electing;
+        let is_worth_waiting = has_leader() || inquiry.sponsors.is_none() && !self.running_members().await.is_empty();
+        if is_worth_waiting && in_time(&*self.parts.clock, LED_WITHIN, consensus.wait_for_sync()).await == Some(Ok(()))
+        {
+            inquiry.received.insert(self.parts.rpc.me());
+            let _its_worker_reports_it = self.load_settings();
+        }
+        inquiry.standing.lacks_records = inquiry.received.is_empty() && has_leader();
+        inquiry.sponsors = Some(BTreeSet::new());
+    }
+
+    async fn ask_members(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) {
+        let now = || self.parts.clock.now().mono;
+        let sponsors = match inquiry.sponsors.clone() {
+            Some(sponsors) => sponsors,
+            None => self.find_sponsors(inquiry, addresses).await,
+        };
+        let mut asked = BTreeSet::from_iter(self.known_members().into_iter().chain(sponsors.iter().copied()));
+        // Only the first round dials. After that, the host does.
+        if inquiry.sponsors.is_some() {
+            let connected = self.parts.network.connected();
+            inquiry.due_at.retain(|peer, _| connected.contains(peer));
+            asked.retain(|peer| connected.contains(peer) && inquiry.due_at.get(peer).is_none_or(|due| *due <= now()));
+        }
+        let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
+        inquiry.standing.lacks_records = replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
+        let before = inquiry.refusing.clone();
+        for (peer, reply) in asked.into_iter().zip(replies) {
+            inquiry.note(peer, &reply, sponsors.contains(&peer), now());
+        }
+        // One member that trusts this peer passes its changes on.
+        let is_trusted = !inquiry.received.is_disjoint(&sponsors);
+        inquiry.refusing.retain(|peer| !is_trusted && !self.parts.consensus.has_left(peer));
+        inquiry.sponsors = Some(sponsors);
+        if inquiry.refusing != before {
+            let row = Vec::from_iter(inquiry.refusing.iter().map(PeerId::to_string));
+            let store = &*self.parts.store;
+            let _this_run_remembers = blocking(|| REFUSING.set(store, Some(&row)).and_then(|()| store.sync()));
+        }
+        if !inquiry.standing.is_untrusted && !inquiry.refusing.is_empty() {
+            tracing::warn!("{UNTRUSTED}");
+        }
+        inquiry.standing.is_untrusted = !inquiry.refusing.is_empty();
+        self.pin_log.set_untrusted(inquiry.standing.is_untrusted);
+    }
+
+    async fn find_sponsors(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) -> BTreeSet<PeerId> {
+        let connecting = join_all(addresses.iter().map(|address| self.parts.network.connect(address)));
+        in_time(&*self.parts.clock, ANSWERED_WITHIN, connecting).await;
+        let stored = blocking(|| REFUSING.get(&*self.parts.store)).unwrap_or_default();
+        inquiry.refusing = stored.iter().flatten().filter_map(|id| id.parse().ok()).collect();
+        let named = addresses.iter().filter_map(|address| match address.iter().last()? {
+            Protocol::P2p(peer) => Some(peer),
+            _ => None,
+        });
+        named.chain(inquiry.refusing.iter().copied()).collect()
+    }
+
+    async fn ask_for_records(&self, peer: PeerId) -> Reply {
+        let rpc = self.parts.rpc.patient();
+        let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
+        let has_users = match in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await {
+            Some(Ok(standing)) if standing.is_untrusted => return Reply::Refused { has_users: standing.has_users },
+            Some(Ok(standing)) => standing.has_users,
+            // An earlier build has records too.
+            Some(Err(error)) if error.is_unknown_call() => false,
+            Some(Err(error)) if error.kind != RpcErrorKind::Unreachable => return Reply::Unable,
+            Some(Err(_)) | None => return Reply::Silent,
+        };
+        match in_time(&*self.parts.clock, ANSWERED_WITHIN, self.parts.consensus.catch_up_with_records(peer)).await {
+            Some(Ok(CatchUp::Done)) => {
+                self.load_settings().map_or(Reply::Receiving { has_users }, |()| Reply::Received)
+            }
+            Some(Ok(CatchUp::Unsupported)) => Reply::Unable,
+            Some(Ok(CatchUp::Unanswered)) => Reply::Silent,
+            Some(Err(_)) | None => Reply::Receiving { has_users },
+        }
+    }
+}
+
+impl Inquiry {
+    fn note(&mut self, peer: PeerId, reply: &Reply, is_sponsor: bool, now: Duration) {
+        let due = match reply {
+            Reply::Received | Reply::Unable => Duration::MAX,
+            Reply::Refused { .. } | Reply::Silent => now + ASKED_EVERY,
+            Reply::Receiving { .. } => now,
+        };
+        self.due_at.insert(peer, due);
+        match reply {
+            Reply::Received => drop(self.received.insert(peer)),
+            Reply::Receiving { has_users } => self.standing.has_users |= has_users,
+            Reply::Refused { has_users } if is_sponsor => {
+                self.refusing.insert(peer);
+                self.standing.has_users |= has_users;
+            }
+            _ => {}
+        }
+    }
+}
