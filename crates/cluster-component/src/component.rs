@@ -11,6 +11,7 @@ mod connector;
 mod consensus;
 mod decision;
 mod gc_roots;
+mod invitations;
 mod pins;
 mod placement;
 mod settings;
@@ -26,6 +27,7 @@ pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, Progre
 pub use self::consensus::{CatchUp, Consensus, Leadership, PinsetChange};
 pub use self::decision::{Basis, Decision, Draft, Subject, Verdict, versions_of};
 pub use self::gc_roots::{GcRoots, GcRootsPort};
+pub use self::invitations::Invitations;
 pub use self::pins::{ChooseOwners, ChooseSuccessor, Pins, Replacement, Successor, Upload};
 pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator};
 pub use self::settings::SharedSettings;

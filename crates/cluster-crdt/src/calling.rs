@@ -1,7 +1,7 @@
 //! Sends the replica's requests to other peers, and passes their replies to the writer. Pins are open to all peers
 //! (`Consensus.PublicMessage`), and records only to trusted ones (`Consensus.Message`).
 
-use crate::config::Trust;
+use crate::trust::Trusted;
 use crate::writer::{Order, Orders};
 use bytes::Bytes;
 use cluster_component::burst::Rarely;
@@ -33,7 +33,7 @@ pub(crate) struct Caller {
 
 impl Caller {
     /// Makes the calls as they arrive. The replica has at most one under way for each peer and set.
-    pub(crate) async fn run(self, mut calls: UnboundedReceiver<Call>, trust: Arc<RwLock<Trust>>, orders: Orders) {
+    pub(crate) async fn run(self, mut calls: UnboundedReceiver<Call>, trust: Arc<RwLock<Trusted>>, orders: Orders) {
         let complaint = Mutex::new(Rarely::default());
         let call = async |(peer, space, request): Call| {
             let is_trusted = trust.read().includes(&peer);

@@ -8,6 +8,7 @@ use crate::fetching::{Fetching, Want};
 use crate::members::Notes;
 use crate::reports::Reports;
 use crate::shared::Shared;
+use crate::trust::Trusted;
 use crate::writer::{Order, Orders, Outbound, Writer, WriterParts};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -27,6 +28,7 @@ use cluster_core::crdt::bridge::roster::Peers;
 use cluster_core::crdt::set::Space;
 use cluster_core::crdt::set::message::{Announcement, Message};
 use cluster_core::crdt::{Event, Settings};
+use cluster_types::admission::RecordedTrust;
 use cluster_types::store::Datastore;
 use cluster_types::{Cid, Edit, HistoryInfo, Owner, PeerId, Pin};
 use futures::StreamExt;
@@ -92,7 +94,7 @@ pub struct Parts {
 pub struct CrdtConsensus {
     config: CrdtConfig,
     parts: Parts,
-    trust: Arc<RwLock<Trust>>,
+    trust: Arc<RwLock<Trusted>>,
     notes: Arc<Notes>,
     /// Notified when there are new peers, which need the notes and a report.
     greeted: watch::Sender<()>,
@@ -126,7 +128,10 @@ impl CrdtConsensus {
         let trust = config.trust().map_err(|e| StartError { component: "crdt", reason: e.message })?;
         let (changes, _) = broadcast::channel(CHANGES_BEHIND_MAX);
         let notes = Arc::new(Notes::new(Arc::clone(&parts.store)));
-        let (trust, greeted) = (Arc::new(RwLock::new(trust)), watch::Sender::default());
+        let (trust, greeted) = (
+            Arc::new(RwLock::new(Trusted { own: trust, recorded: RecordedTrust::default() })),
+            watch::Sender::default(),
+        );
         Ok(Self {
             config,
             parts,
@@ -238,11 +243,8 @@ impl CrdtConsensus {
         let (members, trust, notes) =
             (Arc::clone(&self.parts.members), Arc::clone(&self.trust), Arc::clone(&self.notes));
         let peers = move || {
-            let trusted = match &*trust.read() {
-                Trust::All => None,
-                Trust::These(peers) => Some(peers.clone()),
-            };
-            Peers { present: members(), trusted, removed: notes.removed() }
+            let removed = &notes.removed() | &trust.read().recorded.ended;
+            Peers { present: members(), trusted: trust.read().listed(), removed }
         };
         let reports = Reports {
             settings: self.settings(),
@@ -350,7 +352,7 @@ impl Component for CrdtConsensus {
             metrics: Arc::clone(&self.parts.metrics),
         });
         let writer = writer.map_err(|e| failed(e.to_string()))?;
-        if *self.trust.read() == Trust::All {
+        if self.trust.read().own == Trust::All {
             tracing::info!("'trust all' mode enabled. Any peer in the cluster can modify the pinset.");
         }
         let words = ["new pin added", "pin removed"];
@@ -439,12 +441,12 @@ impl Consensus for CrdtConsensus {
     async fn peers(&self) -> Result<BTreeSet<PeerId>, ConsensusError> {
         let mut peers = (self.parts.members)();
         peers.insert(self.parts.me);
-        peers.retain(|peer| !self.notes.is_removed(peer));
+        peers.retain(|peer| !self.has_left(peer));
         Ok(peers)
     }
 
     fn has_left(&self, peer: &PeerId) -> bool {
-        self.notes.is_removed(peer)
+        self.notes.is_removed(peer) || self.trust.read().recorded.ended.contains(peer)
     }
 
     fn greet(&self) {
@@ -490,13 +492,17 @@ impl Consensus for CrdtConsensus {
     }
 
     fn trust(&self, peer: PeerId) {
-        if let Trust::These(peers) = &mut *self.trust.write() {
+        if let Trust::These(peers) = &mut self.trust.write().own {
             peers.insert(peer);
         }
     }
 
+    fn set_recorded_trust(&self, trust: RecordedTrust) {
+        self.trust.write().recorded = trust;
+    }
+
     fn distrust(&self, peer: &PeerId) {
-        if let Trust::These(peers) = &mut *self.trust.write() {
+        if let Trust::These(peers) = &mut self.trust.write().own {
             peers.remove(peer);
         }
     }

@@ -23,6 +23,7 @@ pub mod offline;
 mod open_batch;
 mod reports;
 mod shared;
+mod trust;
 mod writer;
 
 pub use blocks::ReplicaBlocks;

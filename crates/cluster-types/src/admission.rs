@@ -1,6 +1,65 @@
 //! How a peer becomes a trusted member.
+//!
+//! ```text
+//! trust/given/PEER   the peer was invited, or has invited another
+//! trust/ended/PEER   it was removed since. No peer removes this record, so no merge brings the trust back
+//! ```
 
+use crate::account::Records;
+use crate::{Edit, PeerId, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const GIVEN: &str = "trust/given/";
+const ENDED: &str = "trust/ended/";
+
+/// What a new machine needs to join.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Invitation {
+    /// The command to run there.
+    pub command: String,
+    /// Its `--join`: the address of the peer that invites.
+    pub address: String,
+    /// Its `--invitation`: a private Ed25519 key in hexadecimal digits.
+    pub code: String,
+    /// Until when it is valid.
+    pub expires_at: Timestamp,
+}
+
+/// The trust that the records of a cluster add to each peer's own, and take from it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RecordedTrust {
+    /// The peers that were given trust.
+    pub given: BTreeSet<PeerId>,
+    /// Those that have lost it for good.
+    pub ended: BTreeSet<PeerId>,
+}
+
+impl RecordedTrust {
+    /// What the keys of its records begin with.
+    pub const PREFIX: &str = "trust/";
+
+    /// Reads those records.
+    #[must_use]
+    pub fn of(records: &Records) -> Self {
+        let below = |prefix| records.keys().filter_map(|key| key.strip_prefix(prefix)?.parse().ok()).collect();
+        Self { given: below(GIVEN), ended: below(ENDED) }
+    }
+
+    /// The edit that makes all members trust a peer.
+    #[must_use]
+    pub fn give(peer: PeerId) -> Edit {
+        Edit::Record(format!("{GIVEN}{peer}"), Some(vec![1]))
+    }
+
+    /// The edit that ends that.
+    #[must_use]
+    pub fn end(peer: PeerId) -> Edit {
+        Edit::Record(format!("{ENDED}{peer}"), Some(vec![1]))
+    }
+}
 
 /// Where a peer stands with the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

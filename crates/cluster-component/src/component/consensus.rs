@@ -187,6 +187,9 @@ pub trait Consensus: Component {
     /// Trusts a peer from now on, until this peer stops. By default it does nothing: all members are trusted.
     fn trust(&self, _peer: PeerId) {}
 
+    /// Takes the trust that the records of the cluster have. By default it does nothing: all members are trusted.
+    fn set_recorded_trust(&self, _trust: cluster_types::admission::RecordedTrust) {}
+
     /// Stops trusting a peer, until this peer stops. It has no effect if all peers are trusted.
     fn distrust(&self, _peer: &PeerId) {}
 

@@ -37,6 +37,8 @@ pub struct Components {
     pub reports: Arc<dyn component::Reports>,
     /// The users, and the pins of each tenant.
     pub accounts: Arc<dyn component::Accounts>,
+    /// The invitations of new machines.
+    pub invitations: Arc<dyn component::Invitations>,
     /// The settings of the cluster.
     pub settings: Arc<dyn component::SharedSettings>,
     /// The pinset.

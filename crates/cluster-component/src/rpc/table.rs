@@ -234,6 +234,12 @@ rpc_table! {
         Trusted stream Peers (()) -> PeerInfo = |c, ()| Arc::clone(&c.members).peers();
         /// Adds a peer to the cluster.
         Open unary PeerAdd (PeerId) -> PeerInfo = |c, peer| c.members.peer_add(peer);
+        /// Expects a guest for some time.
+        Closed unary Invite ((PeerId, std::time::Duration)) -> () = |c, (guest, lifetime)| c.invitations.invite(guest, lifetime);
+        /// Whether any guest is expected.
+        Closed unary ExpectsGuests (()) -> bool = |c, ()| c.invitations.expects_guests().map(Ok::<_, RpcError>);
+        /// Ends the invitation of a guest, and makes all members trust its peer.
+        Closed unary Admit ((PeerId, PeerId)) -> () = |c, (guest, peer)| c.invitations.admit(guest, peer);
         /// Moves the pins of a peer to others, and removes the peer from the cluster.
         Trusted unary PeerRemove (PeerId) -> () = |c, peer| c.members.peer_remove(peer);
         /// Changes whether this peer is draining.

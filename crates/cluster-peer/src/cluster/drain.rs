@@ -48,6 +48,10 @@ impl Host for MainCluster {
         Self::kept_only_here(self).await
     }
 
+    async fn leave(&self) -> Result<(), ClusterError> {
+        self.expel(self.parts.rpc.me()).await
+    }
+
     async fn stop(&self) {
         self.ping_now().await;
         // Give the message about it time to be sent.

@@ -107,6 +107,7 @@ impl MainCluster {
     pub(super) async fn add_member(&self, peer: PeerId) -> Result<PeerInfo, ClusterError> {
         if !self.config.follower_mode {
             let _one_at_a_time = self.membership.lock().await;
+            self.refuse_if_expelled(&peer)?;
             self.parts.consensus.add_peer(peer).await?;
         }
         // Anybody who has the secret can request this for a peer that does not answer. Therefore the lock is not held
@@ -158,7 +159,7 @@ impl MainCluster {
             self.planner.check_removal(peer).await?;
         }
         let mut moved = self.planner.remove(peer).await?;
-        self.parts.consensus.remove_peer(&peer).await?;
+        self.expel(peer).await?;
         if peer != self.parts.rpc.me() {
             // Until it was removed, the peer could get new pins: move those too. (If this peer has removed itself, it
             // cannot change the pinset any more.)

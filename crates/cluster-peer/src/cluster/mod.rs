@@ -27,6 +27,7 @@ mod gc_roots;
 mod graph;
 mod heartbeat;
 mod interface;
+mod invitations;
 mod lifecycle;
 mod members;
 mod membership;
@@ -152,6 +153,8 @@ pub struct MainCluster {
     config: ClusterConfig,
     policy: Live<ClusterConfig>,
     loading_settings: Mutex<()>,
+    /// Until when each invitation is open.
+    guests: Mutex<BTreeMap<PeerId, Duration>>,
     barrier: barrier::Barrier,
     inquiry: tokio::sync::Mutex<standing::Inquiry>,
     parts: Parts,
@@ -243,6 +246,7 @@ impl MainCluster {
             sharding,
             policy: parts.settings.follow(&config),
             loading_settings: Mutex::default(),
+            guests: Mutex::default(),
             barrier: Default::default(),
             inquiry: Default::default(),
             config,
@@ -284,6 +288,7 @@ impl MainCluster {
             copies: Arc::clone(self) as _,
             reports: Arc::clone(self) as _,
             settings: Arc::clone(self) as _,
+            invitations: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(&self.parts.consensus),
             tracker: Arc::clone(&self.parts.tracker),

@@ -43,7 +43,7 @@ impl MainCluster {
             }
             let _one_at_a_time = self.membership.lock().await;
             if self.parts.consensus.leadership() == Leadership::EveryPeer {
-                self.parts.consensus.remove_peer(&peer).await?;
+                self.expel(peer).await?;
             }
             let moved = self.planner.remove(peer).await?;
             self.parts.network.protect(&peer, false);

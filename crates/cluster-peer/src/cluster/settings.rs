@@ -72,10 +72,11 @@ impl SharedSettings for MainCluster {
 }
 
 impl MainCluster {
-    /// Makes the components use the settings that this peer has received. A follower decides for itself.
+    /// Makes the components use the settings and the trust that this peer has received. A follower decides for itself.
     pub(super) fn load_settings(&self) -> Result<(), ClusterError> {
         blocking(|| {
             let _in_the_order_of_reading = self.loading_settings.lock();
+            self.parts.consensus.set_recorded_trust(self.recorded_trust()?);
             if !self.config.follower_mode && self.parts.settings.load(self.state.records(Settings::PREFIX)?) {
                 tracing::info!(
                     "loaded the settings of the cluster, which win over service.json: see `ipfs-cluster-ctl config ls`"
@@ -105,6 +106,11 @@ impl MainCluster {
                 keys.join(", ")
             );
         }
+    }
+
+    /// Returns when the members that answer have the changes of this peer and use its records, and the other way round.
+    pub(super) async fn exchange_changes(&self) -> Result<(), ClusterError> {
+        self.compare_settings().await.map(drop)
     }
 
     async fn compare_settings(&self) -> Result<SettingsReport, ClusterError> {

@@ -68,6 +68,9 @@ pub(crate) trait Host: Sync {
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin.
     async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError>;
 
+    /// Removes this peer from the members.
+    async fn leave(&self) -> Result<(), ClusterError>;
+
     /// Says that this peer has left, and stops it.
     async fn stop(&self);
 }

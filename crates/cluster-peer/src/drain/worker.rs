@@ -154,7 +154,7 @@ impl Drainer<'_> {
             false
         });
         drop(ordering);
-        self.parts.consensus.remove_peer(&self.parts.rpc.me()).await?;
+        self.host.leave().await?;
         self.forget();
         tracing::warn!("this peer was removed from its cluster after draining, and stops now");
         self.own.has_left.store(true, Ordering::Relaxed);

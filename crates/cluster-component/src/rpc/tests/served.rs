@@ -93,6 +93,7 @@ impl Played {
             members: Arc::clone(self) as _,
             copies: Arc::clone(self) as _,
             reports: Arc::clone(self) as _,
+            invitations: Arc::clone(self) as _,
             settings: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(self) as _,
@@ -230,6 +231,13 @@ component! {
     later standing_of(PeerId) -> Answer<Standing>;
     later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
     later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Removed>>>;
+}
+
+component! {
+    Invitations {}
+    later invite(PeerId, std::time::Duration) -> Answer<()>;
+    later expects_guests() -> bool;
+    later admit(PeerId, PeerId) -> Answer<()>;
 }
 
 component! {

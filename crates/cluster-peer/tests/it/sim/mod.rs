@@ -17,6 +17,7 @@ mod exports;
 mod follow;
 mod gc;
 mod health;
+mod invitations;
 mod log;
 mod lost_peers;
 mod membership;

@@ -1,0 +1,23 @@
+//! Whose changes this peer takes: `trusted_peers`, and the records of invitations and removals, which win.
+
+use crate::config::Trust;
+use cluster_types::PeerId;
+use cluster_types::admission::RecordedTrust;
+use std::collections::BTreeSet;
+
+pub(crate) struct Trusted {
+    pub(crate) own: Trust,
+    pub(crate) recorded: RecordedTrust,
+}
+
+impl Trusted {
+    pub(crate) fn includes(&self, peer: &PeerId) -> bool {
+        (self.own.includes(peer) || self.recorded.given.contains(peer)) && !self.recorded.ended.contains(peer)
+    }
+
+    /// `None`: all that were not removed.
+    pub(crate) fn listed(&self) -> Option<BTreeSet<PeerId>> {
+        let Trust::These(own) = &self.own else { return None };
+        Some(&(own | &self.recorded.given) - &self.recorded.ended)
+    }
+}

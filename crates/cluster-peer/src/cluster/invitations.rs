@@ -1,0 +1,91 @@
+//! Gives trust to invited peers, and ends it when they are removed. Only the peer that has made an invitation knows it, so
+//! no partition lets it be used twice.
+
+use super::MainCluster;
+use async_trait::async_trait;
+use cluster_component::component::{Invitations, Leadership};
+use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
+use cluster_types::PeerId;
+use cluster_types::admission::RecordedTrust;
+use parking_lot::MutexGuard;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The most open invitations. A cluster has at most so many members.
+const GUESTS_MAX: usize = 1_000;
+
+const NOT_EXPECTED: &str = "the invitation was used, or has expired (run `ipfs-cluster-ctl peers invite` again)";
+
+#[async_trait]
+impl Invitations for MainCluster {
+    async fn invite(&self, guest: PeerId, lifetime: Duration) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        let mut guests = self.expected_guests();
+        if guests.len() >= GUESTS_MAX {
+            return Err(ClusterError::Invalid(format!(
+                "{GUESTS_MAX} invitations are open: use them, or restart the peer"
+            )));
+        }
+        guests.insert(guest, self.parts.clock.now().mono.saturating_add(lifetime));
+        Ok(())
+    }
+
+    async fn expects_guests(&self) -> bool {
+        !self.expected_guests().is_empty()
+    }
+
+    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<(), ClusterError> {
+        let until = self.expected_guests().remove(&guest).ok_or_else(|| ClusterError::Invalid(NOT_EXPECTED.into()))?;
+        if let Err(refusal) = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer)) {
+            self.expected_guests().insert(guest, until);
+            return Err(refusal);
+        }
+        self.parts.consensus.log_edits([self.parts.rpc.me(), peer].map(RecordedTrust::give).into()).await?;
+        tracing::info!(%peer, "an invitation was used");
+        self.exchange_changes().await
+    }
+}
+
+impl MainCluster {
+    pub(super) fn recorded_trust(&self) -> Result<RecordedTrust, ClusterError> {
+        Ok(RecordedTrust::of(&blocking(|| self.state.records(RecordedTrust::PREFIX))?))
+    }
+
+    pub(super) fn refuse_if_expelled(&self, peer: &PeerId) -> Result<(), ClusterError> {
+        if !self.recorded_trust()?.ended.contains(peer) {
+            return Ok(());
+        }
+        Err(ClusterError::Invalid(format!(
+            "{peer} was removed for good: move its folder away, so that it gets a new identity, and invite it again"
+        )))
+    }
+
+    /// Removes a peer from the members, and ends the trust that it has from an invitation.
+    pub(super) async fn expel(&self, peer: PeerId) -> Result<(), ClusterError> {
+        let consensus = &self.parts.consensus;
+        let trust = self.recorded_trust()?;
+        if !trust.given.contains(&peer) || trust.ended.contains(&peer) {
+            return Ok(consensus.remove_peer(&peer).await?);
+        }
+        if consensus.leadership() != Leadership::EveryPeer {
+            // Only a member can write.
+            consensus.log_edits(vec![RecordedTrust::end(peer)]).await?;
+            return Ok(consensus.remove_peer(&peer).await?);
+        }
+        consensus.remove_peer(&peer).await?;
+        // Without trust, nobody would take the last changes that it has acknowledged.
+        if peer != self.parts.rpc.me() {
+            consensus.catch_up_with(peer).await?;
+        }
+        self.exchange_changes().await?;
+        consensus.log_edits(vec![RecordedTrust::end(peer)]).await?;
+        self.exchange_changes().await
+    }
+
+    fn expected_guests(&self) -> MutexGuard<'_, BTreeMap<PeerId, Duration>> {
+        let mut guests = self.guests.lock();
+        guests.retain(|_, until| *until > self.parts.clock.now().mono);
+        guests
+    }
+}

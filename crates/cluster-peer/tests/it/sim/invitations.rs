@@ -1,0 +1,79 @@
+//! Trust by invitation, and its end, also under partitions.
+
+use super::cluster::Cluster;
+use super::peer::{Peer, Setup, name_of, setup};
+use cluster_component::component::{Invitations as _, Members as _};
+use cluster_types::PeerId;
+use std::time::Duration;
+
+/// Four peers whose files trust only the first two.
+fn strict(seed: u64) -> Cluster {
+    let trusted = [0, 1].map(|number| name_of(number).to_string()).into();
+    Cluster::from_seed(seed, vec![Setup { trusted, ..setup(-1, -1) }; 4])
+}
+
+fn invite(cluster: &Cluster, at: usize) -> PeerId {
+    let guest = PeerId::random();
+    cluster.ask(at, |c| async move { c.invite(guest, Duration::from_secs(600)).await }).expect("invited");
+    guest
+}
+
+fn admits(cluster: &Cluster, at: usize, guest: PeerId, number: usize) -> bool {
+    cluster.ask(at, |c| async move { c.admit(guest, name_of(number)).await }).is_ok()
+}
+
+fn trust_in(cluster: &Cluster, number: usize) -> [bool; 2] {
+    [0, 1].map(|at| cluster.peers[at].consensus().trusts(&name_of(number)))
+}
+
+#[test]
+fn an_invitation_admits_one_peer_at_its_maker_and_in_time() {
+    let cluster = strict(1);
+    let [used, late] = [(); 2].map(|()| invite(&cluster, 0));
+
+    assert_eq!([(1, 2), (0, 2), (0, 3)].map(|(at, number)| admits(&cluster, at, used, number)), [false, true, false]);
+
+    assert_eq!([2, 3].map(|number| trust_in(&cluster, number)), [[true; 2], [false; 2]]);
+    [2, 3].into_iter().for_each(|number| drop(cluster.pin(number, number as u8)));
+    cluster.run(600);
+    assert!(!admits(&cluster, 0, late, 3));
+    assert_eq!([2, 3].map(|item| cluster.stored(1, item).is_some()), [true, false]);
+}
+
+#[test]
+fn a_peer_that_is_removed_hands_over_its_last_pin_and_cannot_return() {
+    for at in [0, 2] {
+        let cluster = strict(1);
+        assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+        cluster.run(120);
+
+        cluster.pin(2, 1);
+        cluster.ask(at, |c| async move { c.peer_remove(name_of(2)).await }).expect("removed");
+        cluster.run(300);
+
+        assert_eq!((trust_in(&cluster, 2), cluster.stored(1, 1).is_some()), ([false; 2], true));
+        assert!(!admits(&cluster, 1, invite(&cluster, 1), 2));
+        assert!(cluster.ask(1, |c| async move { c.peer_add(name_of(2)).await }).is_err());
+    }
+}
+
+#[test]
+fn sim_no_merge_and_no_restart_undoes_the_end_of_trust() {
+    for seed in 0..8 {
+        let mut cluster = strict(seed);
+        assert!([2, 3].into_iter().all(|number| admits(&cluster, 0, invite(&cluster, 0), number)));
+        cluster.run(120);
+        cluster.net.partition(&[&[name_of(0), name_of(3)], &[name_of(1), name_of(2)]]);
+        cluster.run(seed * 10);
+
+        cluster.ask(0, |c| async move { c.peer_remove(name_of(2)).await }).expect("removed");
+        assert!(admits(&cluster, 1, invite(&cluster, 1), 2), "seed {seed}");
+        cluster.net.heal();
+        cluster.run(200);
+        cluster.crash(1);
+        cluster.change(1, Peer::start);
+
+        assert_eq!([2, 3].map(|number| trust_in(&cluster, number)), [[false; 2], [true; 2]], "seed {seed}");
+        assert!(cluster.is_removed(2), "seed {seed}");
+    }
+}
