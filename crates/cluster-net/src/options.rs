@@ -30,6 +30,8 @@ pub struct Options {
     pub agent: String,
     /// The secret that the peers of the cluster share. `None`: anybody can connect.
     pub secret: Option<[u8; 32]>,
+    /// Answers invited machines, which lack the secret.
+    pub reception: Option<Arc<dyn cluster_transport::Reception>>,
     /// How connections are secured. Default: noise and TLS are both offered.
     pub security: Security,
     /// The addresses to listen on. Those that do not work are logged and skipped, as long as one works.
@@ -75,6 +77,7 @@ impl Options {
             key,
             agent: "ipfs-cluster".into(),
             secret: None,
+            reception: None,
             security: Security::default(),
             listen: Vec::new(),
             announce: Vec::new(),

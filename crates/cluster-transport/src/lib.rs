@@ -21,6 +21,7 @@ mod names;
 mod plain;
 mod private;
 mod reached;
+mod reception;
 mod restricted;
 mod security;
 mod shares;
@@ -41,6 +42,7 @@ pub use kind::{Kind, kind};
 pub use listen::{bind, listen, listen_where};
 pub use names::{NameError, Names};
 pub use plain::{CallError, Callee, CalleeOptions, Caller, CallerOptions};
+pub use reception::{Reception, VisitError, visit};
 pub use restricted::{Rule, restricted};
 pub use security::{Security, SecurityError};
 pub use shares::{Share, Shares};
@@ -96,6 +98,8 @@ pub struct Options {
     pub security: Security,
     /// Counts the bytes of each protocol.
     pub meter: Meter,
+    /// Answers guests, who lack the secret.
+    pub reception: Option<std::sync::Arc<dyn Reception>>,
 }
 
 impl std::fmt::Debug for Options {
@@ -125,7 +129,11 @@ pub fn build(
     options: &Options,
     relayed: Option<relay::client::Transport>,
 ) -> Result<Connections, TransportError> {
-    let direct = Reached(secured(sockets(), key, options)?).boxed();
+    let reception = options.reception.clone();
+    let own = key.clone();
+    let sockets =
+        sockets().and_then(move |socket, side| reception::pass(socket, reception.filter(|_| side.is_listener()), own));
+    let direct = Reached(secured(sockets, key, options)?).boxed();
     match relayed {
         None => Ok(direct),
         Some(relayed) => {

@@ -85,7 +85,12 @@ fn note_peers(book: &SharedBook, peers: &[&Multiaddr]) {
 }
 
 fn swarm(options: &Options, protocols: &Protocols, book: SharedBook, meter: Meter) -> Result<Swarm<Behaviour>, String> {
-    let with = cluster_transport::Options { secret: options.secret, security: options.security, meter };
+    let with = cluster_transport::Options {
+        secret: options.secret,
+        security: options.security,
+        meter,
+        reception: options.reception.clone(),
+    };
     let me = options.key.public().to_peer_id();
     let (relayed, relay_client) = relay::client::new(me);
     let transport = cluster_transport::build(&options.key, &with, Some(relayed)).map_err(|error| error.to_string())?;
