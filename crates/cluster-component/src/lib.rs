@@ -22,6 +22,7 @@ pub mod memory;
 pub mod metrics;
 pub mod pins_lost;
 pub mod ports;
+pub mod reachable;
 pub mod refusal;
 pub mod rpc;
 pub mod spool;
