@@ -16,6 +16,7 @@ pub mod error;
 mod features;
 mod file_chunks;
 pub mod host;
+mod invitations;
 mod over_libp2p;
 mod owner;
 mod pin_change;

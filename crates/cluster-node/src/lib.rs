@@ -29,6 +29,7 @@ pub mod identity;
 mod import;
 pub mod informers;
 pub mod inspect;
+pub mod invitation;
 pub mod limits;
 pub mod logging;
 mod metered;

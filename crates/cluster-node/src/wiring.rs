@@ -94,6 +94,7 @@ impl Base {
         }
         let mut options = network::options(&configuration.cluster, identity, folder);
         options.peers.extend(configuration.raft.iter().flat_map(RaftConfig::init_addresses));
+        options.reception = Some(Arc::new(crate::invitation::Inviter::new(configuration, rpc.clone())));
         let host = Arc::new(Host::bind(&options, protocols).await?);
         protect_trusted(configuration, &*host);
         let engine = datastore::open(configuration, folder).map_err(|e| failed("datastore", e))?;

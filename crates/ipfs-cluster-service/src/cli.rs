@@ -97,6 +97,10 @@ pub(crate) struct Up {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) join: Option<String>,
 
+    /// With --join: get the secret and the trust of the cluster by this code, which `ipfs-cluster-ctl peers invite` prints
+    #[arg(long, value_name = "CODE", requires = "join", conflicts_with_all = ["consensus", "secret_file", "no_secret"])]
+    pub(crate) invitation: Option<String>,
+
     #[command(flatten)]
     pub(crate) secret: SecretFlags,
 

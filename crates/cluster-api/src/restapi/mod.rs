@@ -12,6 +12,7 @@ mod changes;
 pub mod config;
 mod content;
 mod dashboard;
+mod invitations;
 pub mod openapi;
 mod parameters;
 mod peers;

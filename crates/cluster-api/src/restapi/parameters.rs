@@ -244,6 +244,9 @@ pub(super) mod peer {
     pub(crate) const FORMAT: Parameter<OneOf> =
         Parameter::new("format", OneOf(&["json", "svg"]), "Output format. Default: `json`");
 
+    pub(crate) const LIFETIME: Parameter<Text> = text("lifetime", "How long it is valid, up to `168h`. Default: `1h`");
+
+    pub(crate) const INVITE: Group = &[&LIFETIME];
     pub(crate) const REBALANCE: Group = &[&dry_run("Only report what would be moved"), &STOP];
     pub(crate) const GRAPH: Group = &[&FORMAT];
 }

@@ -19,6 +19,7 @@ table::routes! {
     Settings: GET [Is("config")] ADMIN,
     Setting: GET [Is("config"), Any] ADMIN,
     SettingsChange: PATCH [Is("config")] ADMIN,
+    Invite: POST [Is("invitations")] ADMIN only [peer::INVITE],
     Users: GET [Is("users")] ADMIN,
     UserAdd: POST [Is("users"), Any] ADMIN,
     UserSet: PATCH [Is("users"), Any] ADMIN,

@@ -14,6 +14,6 @@ pub trait Invitations: Send + Sync + 'static {
     /// Whether any guest is expected.
     async fn expects_guests(&self) -> bool;
 
-    /// Ends the invitation of a guest, and makes all members trust its peer.
-    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<(), ClusterError>;
+    /// Ends the invitation of a guest, and makes all members trust its peer. Returns false if it is not expected.
+    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError>;
 }

@@ -15,8 +15,6 @@ use std::time::Duration;
 /// The most open invitations. A cluster has at most so many members.
 const GUESTS_MAX: usize = 1_000;
 
-const NOT_EXPECTED: &str = "the invitation was used, or has expired (run `ipfs-cluster-ctl peers invite` again)";
-
 #[async_trait]
 impl Invitations for MainCluster {
     async fn invite(&self, guest: PeerId, lifetime: Duration) -> Result<(), ClusterError> {
@@ -35,15 +33,15 @@ impl Invitations for MainCluster {
         !self.expected_guests().is_empty()
     }
 
-    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<(), ClusterError> {
-        let until = self.expected_guests().remove(&guest).ok_or_else(|| ClusterError::Invalid(NOT_EXPECTED.into()))?;
+    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError> {
+        let Some(until) = self.expected_guests().remove(&guest) else { return Ok(false) };
         if let Err(refusal) = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer)) {
             self.expected_guests().insert(guest, until);
             return Err(refusal);
         }
         self.parts.consensus.log_edits([self.parts.rpc.me(), peer].map(RecordedTrust::give).into()).await?;
         tracing::info!(%peer, "an invitation was used");
-        self.exchange_changes().await
+        self.exchange_changes().await.map(|()| true)
     }
 }
 

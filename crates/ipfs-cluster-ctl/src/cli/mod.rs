@@ -239,6 +239,12 @@ pub(crate) enum Command {
 pub(crate) enum Peers {
     /// List the members of the cluster
     Ls,
+    /// Print a command with which a new machine joins, and gets the secret and the trust of the members
+    Invite {
+        /// How long the command is valid; it works once
+        #[arg(long, value_name = "DURATION", default_value = "1h")]
+        lifetime: String,
+    },
     /// Add a connected peer to the cluster
     Add {
         /// Peer ID or name

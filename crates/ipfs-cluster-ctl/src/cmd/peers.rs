@@ -26,6 +26,14 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
     match command {
         Peers::Ls if *encoding == Encoding::Auto && terminal::columns().is_some() => list_with_releases(client).await?,
         Peers::Ls => show_all(client.peers().await?, *encoding).await?,
+        Peers::Invite { lifetime } => {
+            let invitation = client.invite(&lifetime).await?;
+            eprintln!(
+                "Run this at the new machine. It works once, until {} or a restart of this peer:",
+                invitation.expires_at
+            );
+            invitation.show(*encoding);
+        }
         Peers::Add { peer } => client.peer_add(&find(client, &peer).await?).await?.show(*encoding),
         Peers::Rm { peer, no_wait, force } => remove(client, &peer, no_wait, force).await?,
         Peers::Rebalance { dry_run: true, .. } => client.rebalance(true).await?.show(*encoding),

@@ -1,10 +1,16 @@
-//! The text of `config`.
+//! The text of `config` and of `peers invite`.
 
 use super::Text;
 use super::text::one_line;
 use super::users::table;
 use cluster_types::settings::{MemberValue, Setting, SettingsReport};
 use serde_json::{Value, json};
+
+impl Text for cluster_types::admission::Invitation {
+    fn text(&self) -> String {
+        one_line(&self.command)
+    }
+}
 
 impl Text for SettingsReport {
     fn text(&self) -> String {

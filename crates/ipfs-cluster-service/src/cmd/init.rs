@@ -116,6 +116,11 @@ fn write_files(folder: &Folder, text: &str) -> Result<(), Failure> {
     identity.map_or(Ok(()), |identity| write_identity(folder, &identity))
 }
 
+/// Gives the peer an identity, unless it has one.
+pub(super) fn ensure_identity(folder: &Folder) -> Result<(), Failure> {
+    missing_identity(folder)?.map_or(Ok(()), |identity| write_identity(folder, &identity))
+}
+
 /// If the peer has no identity, creates one, or reads the one in the environment variables.
 fn missing_identity(folder: &Folder) -> Result<Option<Identity>, Failure> {
     if folder.identity_json().exists() {

@@ -8,12 +8,13 @@ use crate::prompt;
 use cluster_component::config::Environment;
 use cluster_node::config::{Configuration, Secret, peer_id_of};
 use cluster_node::folder::Folder;
+use cluster_node::invitation::{Membership, NotAdmitted};
 use cluster_node::probe::{self, NoMember};
 use cluster_node::state::Offline;
-use cluster_types::Multiaddr;
+use cluster_types::{Multiaddr, PeerId};
 
 /// A member that has answered, and its secret.
-pub(super) struct Invitation {
+pub(super) struct Contact {
     pub(super) member: Multiaddr,
     pub(super) secret: Secret,
 }
@@ -23,10 +24,10 @@ pub(super) fn check(
     address: &Multiaddr,
     environment: &Environment,
     configured: Option<&Secret>,
-) -> Result<Invitation, Failure> {
+) -> Result<Contact, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(JOINING)?;
     let call =
-        |secret: Secret| runtime.block_on(probe::member(address, &secret)).map(|member| Invitation { member, secret });
+        |secret: Secret| runtime.block_on(probe::member(address, &secret)).map(|member| Contact { member, secret });
     let checked = match secret::given(environment).transpose()? {
         Some(secret) => call(secret),
         None => match configured.cloned().map(call) {
@@ -35,6 +36,22 @@ pub(super) fn check(
         },
     };
     checked.map_err(|error| Failure::of(format!("joining {address}"), error))
+}
+
+/// Uses an invitation for the peer in this folder, which must be locked. `None`: it was not taken, and the member is among
+/// those that are `known`. A service is started with the same command each time.
+pub(super) fn claim(
+    folder: &Folder,
+    member: &Multiaddr,
+    code: &str,
+    known: &[PeerId],
+) -> Result<Option<Membership>, Failure> {
+    let me = daemon::load_identity(folder)?.id();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(JOINING)?;
+    match runtime.block_on(Membership::claim(member, code, me)) {
+        Err(NotAdmitted::Unanswered(_)) if peer_id_of(member).is_some_and(|peer| known.contains(&peer)) => Ok(None),
+        claimed => claimed.map(Some).map_err(|error| Failure::of(format!("joining {member}"), error)),
+    }
 }
 
 fn ask() -> Result<Secret, Failure> {
@@ -57,17 +74,17 @@ pub(super) fn as_existing_peer(
     if is_known && in_effect.cluster.secret == saved {
         return Ok(());
     }
-    let invitation = check(address, environment, Some(&saved))?;
+    let contact = check(address, environment, Some(&saved))?;
     if in_effect.raft.is_some() && !is_known {
         let home = Offline::open(&in_effect, folder).and_then(|state| state.raft_home(&me)).doing(JOINING)?;
-        if home.is_some_and(|members| !peer_id_of(&invitation.member).is_some_and(|peer| members.contains(&peer))) {
+        if home.is_some_and(|members| !peer_id_of(&contact.member).is_some_and(|peer| members.contains(&peer))) {
             let text =
                 "this raft peer has pins or members of its own (run `state cleanup` first, which keeps a backup)";
             return Err(Failure::new(JOINING, text));
         }
     }
-    if invitation.secret == saved {
-        return remember(folder, &in_effect, invitation.member);
+    if contact.secret == saved {
+        return remember(folder, &in_effect, contact.member);
     }
     let question = "This peer belongs to a cluster with another secret, and its pins will be merged into the new one. \
                     Continue? [y/n]: ";
@@ -80,8 +97,8 @@ pub(super) fn as_existing_peer(
         }
         folder.write_peers(&in_effect.cluster.peerstore_file, &[]).doing(JOINING)?;
     }
-    cluster_node::edit::set_secret(folder, &invitation.secret).doing(JOINING)?;
-    remember(folder, &in_effect, invitation.member)
+    cluster_node::edit::set_secret(folder, &contact.secret).doing(JOINING)?;
+    remember(folder, &in_effect, contact.member)
 }
 
 /// Adds the member to the peers that this one connects to at each start.

@@ -12,11 +12,14 @@ use cluster_node::folder::{Folder, FolderLock};
 use cluster_types::Multiaddr;
 
 pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure> {
-    let environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
+    let mut environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
     secret::refuse_empty(&environment, &args.secret)?;
     let joining = Joining::with_flag(args.join.as_ref())?;
     if !force && !folder.service_json().exists() {
         refuse_unmounted_disk(folder)?;
+    }
+    if let Some((member, code)) = joining.member().zip(args.invitation.as_deref()) {
+        use_invitation(folder, args, member, code, &mut environment)?;
     }
     let new = (!folder.service_json().exists())
         .then(|| new_configuration(args, joining.member(), &environment))
@@ -46,6 +49,37 @@ pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure
         eprintln!("Repeat the command with --consensus {}.", if wants_raft(args) { "crdt" } else { "raft" });
     }
     ended
+}
+
+/// Sets up a new peer. An existing one gets trust, and the secret in `environment`.
+fn use_invitation(
+    folder: &Folder,
+    args: &Up,
+    member: &Multiaddr,
+    code: &str,
+    environment: &mut Environment,
+) -> Result<(), Failure> {
+    let _lock = lock(folder)?;
+    if environment.get(secret::VARIABLE).is_some() {
+        return Err(Failure::new(
+            daemon::JOINING,
+            "the invitation brings the secret (unset CLUSTER_SECRET, and its file)",
+        ));
+    }
+    if folder.service_json().exists() {
+        let known = folder.peers_in(&daemon::load(folder)?.cluster.peerstore_file);
+        if let Some(membership) = join::claim(folder, member, code, &Vec::from_iter(known))? {
+            environment.set(secret::VARIABLE, membership.secret.to_text());
+        }
+        return Ok(());
+    }
+    // What can fail comes first, because the invitation works once.
+    let (mut configuration, files, _) = new_configuration(args, None, environment)?;
+    configuration.validate().doing("generating default configuration")?;
+    init::ensure_identity(folder)?;
+    join::claim(folder, member, code, &[])?.into_iter().for_each(|membership| membership.apply(&mut configuration));
+    join::remember(folder, &configuration, member.clone())?;
+    init::write_with(folder, &configuration, &files)
 }
 
 fn wants_raft(args: &Up) -> bool {
@@ -96,11 +130,11 @@ fn new_configuration(
         configuration.proxy_the_connectors_daemon();
     }
     let Some(member) = member else { return Ok((configuration, files, None)) };
-    let invitation = join::check(member, environment, None)?;
+    let contact = join::check(member, environment, None)?;
     if !files.contains_key(secret::VARIABLE) {
-        configuration.cluster.secret = invitation.secret;
+        configuration.cluster.secret = contact.secret;
     }
-    Ok((configuration, files, Some(invitation.member)))
+    Ok((configuration, files, Some(contact.member)))
 }
 
 /// A configuration for a Kubo, if one answers on its default port or the user names one. Otherwise one with an embedded

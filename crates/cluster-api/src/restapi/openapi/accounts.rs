@@ -24,6 +24,7 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
         "key": text, "group": text, "value": {}, "is_secret": flag, "origin": {"enum": ["cluster", "peer", "default"]},
         "differs": members,
     }));
+    schemas["Invitation"] = object(json!({"command": text, "address": text, "code": text, "expires_at": text}));
     schemas["Settings"] = object(json!({"settings": {"type": "array", "items": setting}, "unanswered": members}));
     let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});
     schemas["Space"] = json!({"type": "object", "additionalProperties": space});

@@ -48,6 +48,7 @@ fn row(route: Route) -> Row {
         Route::BackupRestore => ("Restore pins with their content from a backup", Lines("BackupReport")),
         Route::Users => ("List the users of the cluster", Array("User")),
         Route::Settings => ("List the settings of the cluster, and the members that differ", One("Settings")),
+        Route::Invite => ("Invite a machine", One("Invitation")),
         Route::Setting => ("Get one setting of the cluster", One("Settings")),
         Route::SettingsChange => ("Change settings at all peers", One("Settings")),
         Route::UserAdd => ("Add a user to the cluster", One("User")),

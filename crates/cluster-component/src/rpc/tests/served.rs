@@ -237,7 +237,7 @@ component! {
     Invitations {}
     later invite(PeerId, std::time::Duration) -> Answer<()>;
     later expects_guests() -> bool;
-    later admit(PeerId, PeerId) -> Answer<()>;
+    later admit(PeerId, PeerId) -> Answer<bool>;
 }
 
 component! {

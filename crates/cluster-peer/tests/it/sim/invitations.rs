@@ -19,7 +19,7 @@ fn invite(cluster: &Cluster, at: usize) -> PeerId {
 }
 
 fn admits(cluster: &Cluster, at: usize, guest: PeerId, number: usize) -> bool {
-    cluster.ask(at, |c| async move { c.admit(guest, name_of(number)).await }).is_ok()
+    cluster.ask(at, |c| async move { c.admit(guest, name_of(number)).await }) == Ok(true)
 }
 
 fn trust_in(cluster: &Cluster, number: usize) -> [bool; 2] {

@@ -3,6 +3,7 @@
 
 mod deploy;
 mod files;
+mod invitations;
 mod join;
 mod operating;
 mod package;

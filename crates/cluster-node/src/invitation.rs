@@ -1,0 +1,107 @@
+//! Both ends of an invitation: a new machine names its peer, and gets the keys of `service.json` that all members share.
+
+use self::NotAdmitted::{Refused, Unanswered};
+use crate::config::{Configuration, RaftConfig, Secret};
+use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_transport::{Reception, VisitError};
+use cluster_types::{Multiaddr, PeerId};
+use futures::future::BoxFuture;
+use libp2p_identity::Keypair;
+use serde::{Deserialize, Serialize};
+
+/// What an invited machine gets. The settings and the users follow as records.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Membership {
+    /// The secret of the cluster.
+    pub secret: Secret,
+    uses_raft: bool,
+    cluster_name: String,
+    trusted_peers: Vec<String>,
+}
+
+/// Why a machine has got nothing. The text says what to do.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum NotAdmitted {
+    /// The member has not taken the invitation.
+    #[error("{0}")]
+    Unanswered(String),
+    /// The invitation is valid, but the member does not admit this peer.
+    #[error("{0}")]
+    Refused(String),
+}
+
+const NOT_OPEN: &str =
+    "the invitation was used or has expired, or its peer was restarted (run `ipfs-cluster-ctl peers invite` again)";
+
+impl Membership {
+    /// Uses an invitation of the member at this address for a peer.
+    ///
+    /// # Errors
+    /// As [`NotAdmitted`] says.
+    pub async fn claim(member: &Multiaddr, code: &str, peer: PeerId) -> Result<Self, NotAdmitted> {
+        let bytes = Secret::parse(code).ok().and_then(|code| code.bytes().copied());
+        let key = bytes.and_then(|bytes| Keypair::ed25519_from_bytes(bytes).ok());
+        let key =
+            key.ok_or_else(|| Refused("an invitation has 64 hexadecimal digits (copy the whole command)".into()))?;
+        let answer = cluster_transport::visit(member, &key, &peer.to_string()).await.map_err(|error| match error {
+            VisitError::Unreachable(_) => {
+                Unanswered(format!("{error} (check that the peer runs, and that its port is open)"))
+            }
+            VisitError::Unexpected => Unanswered(NOT_OPEN.into()),
+        })?;
+        serde_json::from_str(&answer).map_err(|error| Refused(format!("invalid answer: {error}")))?
+    }
+
+    /// Makes a new configuration that of a member.
+    pub fn apply(self, configuration: &mut Configuration) {
+        configuration.cluster.secret = self.secret;
+        configuration.raft = self.uses_raft.then(RaftConfig::default);
+        configuration.crdt.cluster_name = self.cluster_name;
+        configuration.crdt.trusted_peers = self.trusted_peers;
+    }
+}
+
+/// Answers the machines that this peer has invited.
+pub(crate) struct Inviter {
+    rpc: Rpc,
+    membership: Membership,
+}
+
+impl Inviter {
+    pub(crate) fn new(configuration: &Configuration, rpc: Rpc) -> Self {
+        let mut trusted_peers = configuration.crdt.trusted_peers.clone();
+        trusted_peers.push(rpc.me().to_string());
+        trusted_peers.sort();
+        trusted_peers.dedup();
+        let membership = Membership {
+            secret: configuration.cluster.secret.clone(),
+            uses_raft: configuration.raft.is_some(),
+            cluster_name: configuration.crdt.cluster_name.clone(),
+            trusted_peers,
+        };
+        Self { rpc, membership }
+    }
+
+    async fn admit(&self, guest: PeerId, peer: &str) -> Result<&Membership, NotAdmitted> {
+        // Anybody can send this, and decoding base58 takes the square of its length.
+        let peer = Some(peer)
+            .filter(|text| text.len() < 128)
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| Refused("invalid peer ID".into()))?;
+        match self.rpc.call::<Cluster::Admit>(Target::Local, (guest, peer)).await {
+            Ok(true) => Ok(&self.membership),
+            Ok(false) => Err(Unanswered(NOT_OPEN.into())),
+            Err(error) => Err(Refused(error.message)),
+        }
+    }
+}
+
+impl Reception for Inviter {
+    fn is_open(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.rpc.call::<Cluster::ExpectsGuests>(Target::Local, ()).await == Ok(true) })
+    }
+
+    fn answer(&self, guest: PeerId, question: String) -> BoxFuture<'_, String> {
+        Box::pin(async move { serde_json::json!(self.admit(guest, &question).await).to_string() })
+    }
+}

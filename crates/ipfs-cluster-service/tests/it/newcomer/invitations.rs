@@ -1,0 +1,98 @@
+//! docs/operations/joining.md, on machines with the default ports.
+
+use super::{Host, Terminal, eventually};
+use crate::machines::Machines;
+use crate::peer::{CtlRun, ctl, service};
+
+/// The admin of a cluster.
+struct Admin(String);
+
+impl Admin {
+    /// Sets up the first machine, which trusts only the peers that it invites.
+    fn found(first: &Host, consensus: &str) -> (Self, Terminal) {
+        let mut program = service();
+        program.env("CLUSTER_CRDT_TRUSTEDPEERS", "[]");
+        let up = first.start(program, &["up", "--consensus", consensus], "").until_up();
+        first.until(&["health"], "ok\n", 1);
+        let added = first.run(ctl(), &["--enc", "json", "user", "add", "ada", "--role", "admin"]);
+        let user: serde_json::Value = serde_json::from_str(&added.stdout).expect(&added.stderr);
+        (Self(format!("ada:{}", user["password"].as_str().expect("a password"))), up)
+    }
+
+    fn run(&self, host: &Host, line: &str) -> CtlRun {
+        let mut program = ctl();
+        program.env("CLUSTER_CREDENTIALS", &self.0).env("CLUSTER_HOST", "http://127.0.0.1:9094");
+        host.run(program, &Vec::from_iter(line.split(' ')))
+    }
+
+    fn ok(&self, host: &Host, line: &str) -> String {
+        let run = self.run(host, line);
+        assert_eq!(run.code, 0, "{line}: {run:?}");
+        run.stdout.trim().to_owned()
+    }
+
+    fn until_ok(&self, host: &Host, line: &str) -> String {
+        eventually(|| match self.run(host, line) {
+            run if run.code == 0 => Ok(run.stdout.trim().to_owned()),
+            run => Err(format!("{run:?}")),
+        })
+    }
+
+    fn add(&self, host: &Host) -> String {
+        let file = host.home.path().join("file");
+        std::fs::write(&file, "only copy").expect("written");
+        self.until_ok(host, &format!("add -Q --wait {}", file.display()))
+    }
+}
+
+fn start(host: &Host, command: &str) -> Terminal {
+    host.start(service(), &Vec::from_iter(command.split(' ').skip(1)), "")
+}
+
+#[test]
+fn proc_invited_machines_get_users_settings_and_trust_and_replace_the_first_for_good() {
+    let Some(machines) = Machines::new() else { return };
+    for (number, consensus) in [(1, "crdt"), (4, "raft")] {
+        let [first, second, third] = [0, 1, 2].map(|next| Host::new(&machines, number + next));
+        let (admin, founder) = Admin::found(&first, consensus);
+        admin.ok(&first, "config set replication_factor_min 2 replication_factor_max 2");
+        let [used, _still_open] = [(); 2].map(|()| admin.ok(&first, "peers invite"));
+        assert!(!used.contains(first.secret().trim()));
+
+        let _second = start(&second, &used).until_up();
+        assert_ne!(second.run(ctl(), &["pin", "ls"]).code, 0, "it needs a login from the start");
+        assert!(start(&third, &used).failure().contains("was used") && !third.service_json().exists());
+        let cid = admin.add(&second);
+        assert!(admin.ok(&first, &format!("pin ls {cid}")).contains("2--2"));
+        let command = admin.ok(&second, "peers invite");
+        let joined = start(&third, &command).until_up();
+        admin.until_ok(&third, "health");
+        drop(joined);
+        let _third = start(&third, &command).until_up();
+        admin.until_ok(&third, &format!("peers rm {}", first.name));
+        drop(founder);
+
+        assert!(admin.until_ok(&third, &format!("verify {cid}")).contains("2 whole"));
+        assert!(start(&first, &admin.ok(&second, "peers invite")).failure().contains("removed for good"));
+    }
+}
+
+#[test]
+fn proc_a_machine_that_joins_without_trust_says_so_and_serves_nothing_until_it_is_invited() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, founder) = Admin::found(&first, "crdt");
+    let cid = admin.add(&first);
+
+    for args in [founder.invitation(), vec!["up".into()]] {
+        let up = second.up(&Vec::from_iter(args.iter().map(String::as_str)), &first.secret());
+
+        assert_ne!(second.run(ctl(), &["pin", "ls"]).code, 0);
+        assert!(format!("{:?}", admin.run(&second, "pin ls")).contains("do not trust"));
+        eventually(|| if up.text().contains("peers invite` at a member") { Ok(()) } else { Err(up.text()) });
+    }
+
+    let _up = start(&second, &admin.ok(&first, "peers invite")).until_up();
+    admin.until_ok(&second, &format!("pin rm --no-status {cid}"));
+    eventually(|| Some(admin.ok(&first, "pin ls")).filter(|pins| !pins.is_empty()).map_or(Ok(()), Err));
+}
