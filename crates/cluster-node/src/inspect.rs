@@ -172,7 +172,8 @@ pub(crate) fn findings_in(document: &Document, text: &str, folder: &Folder, envi
                 found.extend(less_safe(text, &configuration));
                 let rest = configuration.restapi.map(|api| api.tls(folder.path()));
                 let pinning = configuration.pinsvcapi.map(|api| api.tls(folder.path()));
-                for error in [rest, pinning].into_iter().flatten().filter_map(Result::err) {
+                let proxy = configuration.ipfsproxy.map(|api| api.tls(folder.path()));
+                for error in [rest, pinning, proxy].into_iter().flatten().filter_map(Result::err) {
                     found.push(mistake(text, &format!("api.{}", error.key), error.message));
                 }
             }

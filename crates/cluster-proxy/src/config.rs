@@ -4,7 +4,7 @@ use super::dial::Dialer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings, header_value};
 use cluster_http::access::Login;
 use cluster_http::config::{HEADER_BYTES_MIN, ServerConfig};
-use cluster_http::server::check_address;
+use cluster_http::server::{Tls, check_address};
 use cluster_types::{GoDuration, Multiaddr};
 use http::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,12 @@ use serde::{Deserialize, Serialize};
 pub struct IpfsProxyConfig {
     /// The addresses to listen on.
     pub listen_multiaddress: Strings,
+    /// The certificate with which the proxy serves TLS, relative to the peer's folder. Empty: plain HTTP.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ssl_cert_file: String,
+    /// The private key of that certificate.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ssl_key_file: String,
     /// The address of the daemon's API.
     pub node_multiaddress: String,
     /// Whether to connect to the daemon over TLS. Its certificate must be valid for the host in `node_multiaddress`,
@@ -61,6 +67,8 @@ impl Default for IpfsProxyConfig {
         Self {
             listen_multiaddress: Strings(vec!["/ip4/127.0.0.1/tcp/9095".into()]),
             node_multiaddress: "/ip4/127.0.0.1/tcp/5001".into(),
+            ssl_cert_file: String::new(),
+            ssl_key_file: String::new(),
             node_https: false,
             node_authorization: String::new(),
             node_import_defaults: false,
@@ -113,6 +121,16 @@ impl IpfsProxyConfig {
         listed.0.iter().map(parse).collect()
     }
 
+    /// Loads the certificate, if there is one.
+    ///
+    /// # Errors
+    /// When it or its key cannot be used.
+    pub fn tls(&self, folder: &std::path::Path) -> Result<Option<Tls>, ConfigError> {
+        let is_set = !self.ssl_cert_file.is_empty() || !self.ssl_key_file.is_empty();
+        let loaded = is_set.then(|| Tls::load(folder.join(&self.ssl_cert_file), folder.join(&self.ssl_key_file)));
+        loaded.transpose().map_err(|error| ConfigError::new("ipfsproxy.ssl_cert_file", error.to_string()))
+    }
+
     /// Returns the address of the daemon.
     ///
     /// # Errors
@@ -151,6 +169,8 @@ impl ComponentConfig for IpfsProxyConfig {
     const SECRETS: &'static [&'static str] = &["node_authorization"];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("stall_timeout", "\"5m0s\""),
+        ("ssl_cert_file", "\"\""),
+        ("ssl_key_file", "\"\""),
         ("node_https", "false"),
         ("node_authorization", "\"\""),
         ("node_import_defaults", "false"),

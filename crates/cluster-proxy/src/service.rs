@@ -42,6 +42,7 @@ const LOGGED_MAX: usize = 256;
 pub struct IpfsProxy {
     listeners: Listeners,
     limits: Limits,
+    tls: Option<Arc<server::Tls>>,
     /// The name of the backend in the log.
     backend: String,
     handler: Arc<Proxy>,
@@ -142,6 +143,7 @@ impl IpfsProxy {
         let failed = |reason: String| StartError { component: "ipfsproxy", reason };
         let named = if parts.content.is_some() { "the embedded IPFS node" } else { &config.node_multiaddress };
         let backend = Backend::new(config, &parts).map_err(failed)?;
+        let tls = config.tls(folder).map_err(|e| failed(e.message))?.map(Arc::new);
         let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
         let log = AccessLog::named(LogName::IpfsProxy, folder, &config.log_file).map_err(|e| failed(e.to_string()))?;
@@ -154,6 +156,7 @@ impl IpfsProxy {
         let addresses = listeners.addresses().to_vec();
         Ok(Self {
             listeners,
+            tls,
             limits: config.server.limits(),
             backend: named.to_owned(),
             handler: Arc::new(Proxy {
@@ -183,7 +186,7 @@ impl Component for IpfsProxy {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         for listener in self.listeners.take() {
             tracing::info!(target: "ipfsproxy", "IPFS Proxy: {} -> {}", listener.address(), self.backend);
-            server::serve(listener, self.limits, Arc::clone(&self.handler) as _, tasks);
+            server::serve_tls(listener, self.tls.clone(), self.limits, Arc::clone(&self.handler) as _, tasks);
         }
         Ok(())
     }
