@@ -118,3 +118,20 @@ fn proc_an_export_extends_content_that_has_another_form_by_now() {
         ask(&peer, "DELETE /pins", &root);
     }
 }
+
+#[test]
+fn proc_a_line_of_a_root_does_not_hide_the_failure_of_another_one() {
+    let home = tempfile::tempdir().unwrap();
+    embedded::init(home.path());
+    let peer = Peer::start(home.path());
+    let path = home.path().join("file");
+    std::fs::write(&path, "x").unwrap();
+    let root = embedded::add(&peer, &["--shard", path.to_str().unwrap()]);
+    let good = ask(&peer, &format!("GET /allocations/{root}"), "").1;
+    let too_many = good.replace("_min\":-1", "_min\":3").replace("_max\":-1", "_max\":3");
+
+    for lines in [[&too_many, &good], [&good, &too_many]] {
+        let results = ask(&peer, "POST /pins", &lines.map(|line| line.trim()).join("\n")).1;
+        assert!(results.contains("not enough peers"), "{results}");
+    }
+}

@@ -178,8 +178,12 @@ pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>, purpose: Purpose)
     let mut restored = stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE);
     let mut outcomes = Outcomes::new();
     while let Some((root, result)) = restored.next().await {
-        outcomes.extend(result.iter().flatten().map(|part| (part.cid, String::new())));
-        outcomes.insert(root, result.err().map(|error| error.message).unwrap_or_default());
+        result.iter().flatten().for_each(|part| _ = outcomes.entry(part.cid).or_default());
+        // All lines of a root share one outcome, so none of them may hide the failure of another.
+        let outcome = outcomes.entry(root).or_default();
+        if let Err(error) = result {
+            *outcome = error.message;
+        }
     }
     outcomes
 }
