@@ -28,8 +28,8 @@ static LARGE_REQUESTS: Semaphore = Semaphore::const_new(1);
 /// For how many roots of sharded content the daemon looks up the shards at a time.
 const ROOTS_AT_ONCE: usize = 64;
 
-const WITHOUT_ROOT: &str =
-    "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed";
+const WITHOUT_ROOT: &str = "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed, or has \
+     another form by now";
 
 /// The error for each pin of sharded content. It is empty after a success.
 type Outcomes = BTreeMap<Cid, String>;
@@ -101,19 +101,7 @@ impl Job {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
         match requests {
-            _ if pin.kind != PinType::Data => {
-                // Content that was extended in another form does not need this part.
-                let owners =
-                    requests.iter().flat_map(|all| all.by_owner.keys()).filter(|_| self.purpose == Purpose::Extend);
-                let mut roots = owners.filter_map(|owner| self.sharded.get(&owner.as_sharded()?.0));
-                let error = self.sharded.get(&pin.cid).or_else(|| roots.next()).map_or(WITHOUT_ROOT, String::as_str);
-                let error = if error.is_empty() {
-                    requests.unwrap_or_else(|| names_of_root(&pin)).lost_with_shards()
-                } else {
-                    Some(error.to_owned())
-                };
-                error.map_or(Ok(()), Err)
-            }
+            _ if pin.kind != PinType::Data => Box::pin(self.finish_sharded(&pin, requests)).await,
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
             None if self.purpose == Purpose::Extend => {
                 // With a time, a pin that has copied the metadata of a version would be one.
@@ -131,6 +119,23 @@ impl Job {
             owner.as_str(),
             expired.len()
         ))
+    }
+
+    /// The outcome of a line whose sharded content was pinned before all other lines. It can also have requests for the whole.
+    async fn finish_sharded(&self, pin: &Pin, requests: Option<Requests>) -> Result<(), String> {
+        let extends = self.purpose == Purpose::Extend;
+        // Content that was extended in another form does not need this part.
+        let owners = requests.iter().flat_map(|all| all.by_owner.keys()).filter(|_| extends);
+        let of_root = owners.filter_map(Owner::as_sharded).find_map(|(root, _)| self.sharded.get(&root));
+        let error = self.sharded.get(&pin.cid).or(of_root).map_or(WITHOUT_ROOT, String::as_str);
+        match requests {
+            _ if !error.is_empty() => Err(error.to_owned()),
+            Some(mut whole) if extends && pin.kind == PinType::Meta => {
+                whole.by_owner.retain(|_, request| request.kind == PinType::Data);
+                restore(&self.rpc, pin, whole, self.purpose).await
+            }
+            requests => requests.unwrap_or_else(|| names_of_root(pin)).lost_with_shards().map_or(Ok(()), Err),
+        }
     }
 
     /// The requests of a line that have not expired, if it has any, and the owners of the others.

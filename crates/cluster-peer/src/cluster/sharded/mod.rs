@@ -37,10 +37,7 @@ impl MainCluster {
         let order = &order;
         let asked = &order.root;
         let decide = |before: Requests| async move {
-            let has_other_form = |pin: Pin| match pin.kind {
-                PinType::Data => pin.max_depth == -1,
-                kind => kind == PinType::Meta && pin.reference != asked.reference,
-            };
+            let has_other_form = |pin: Pin| !pin.kind.is_part() && pin.reference != asked.reference;
             if order.purpose == Purpose::Extend && before.pin().is_some_and(has_other_form) {
                 let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..asked.options.clone() };
                 let whole = Pin { timestamp: asked.timestamp, ..follow::unfollowed(Pin::new(asked.cid, options)) };
