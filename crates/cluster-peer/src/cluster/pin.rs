@@ -53,8 +53,12 @@ impl MainCluster {
     /// As [`log_pin`](Self::log_pin). For [`Purpose::Extend`], the pin that exists is raised and not replaced.
     pub(super) async fn log_shared(&self, mut pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         if pin.kind == PinType::Data && Followed::all(&pin.options).next().is_some() {
-            if !self.has_copied_entry(&pin)? {
+            if !pin.timestamp.is_zero() || follow::is_start(&pin) {
                 return Box::pin(self.log_listed_version(pin, purpose)).await;
+            }
+            // Without a time, a client can have copied the metadata for a pin of its own. That must outlast the versions.
+            if self.is_new_entry(&pin)? {
+                Box::pin(self.log_listed_version(pin.clone(), purpose)).await?;
             }
             pin = follow::unfollowed(pin);
         }

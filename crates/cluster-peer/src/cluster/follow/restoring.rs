@@ -64,19 +64,15 @@ enum Outcome<T> {
 }
 
 impl MainCluster {
-    /// Whether a client has copied the metadata of a version for a pin of its own. A listed version has its time, or else brings
-    /// an entry that this cluster has never had.
-    pub(in crate::cluster) fn has_copied_entry(&self, pin: &Pin) -> Result<bool, ClusterError> {
-        if !pin.timestamp.is_zero() || follow::is_start(pin) {
-            return Ok(false);
-        }
+    /// Whether a pin brings the entry of a version from another cluster, for a name that no client has followed here.
+    pub(in crate::cluster) fn is_new_entry(&self, pin: &Pin) -> Result<bool, ClusterError> {
         for (path, entry) in Followed::all(&pin.options) {
             let name = self.read_name(path)?;
             if !name.following.is_inherited() || name.versions.iter().any(|(_, known)| *known == entry) {
-                return Ok(true);
+                return Ok(false);
             }
         }
-        Ok(false)
+        Ok(true)
     }
 
     /// Returns the owner that would get a request.

@@ -264,5 +264,5 @@ fn a_list_without_times_makes_a_new_cluster_follow_its_name() {
     }
     point(&cluster, &[0, 1, 2], 2);
 
-    assert_eq!(pinned(&cluster), [2, 3], "the second pin has copied the entry of the first");
+    assert_eq!(pinned(&cluster), [1, 2, 3], "any of the lines can have copied its entry");
 }
