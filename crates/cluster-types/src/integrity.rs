@@ -61,6 +61,9 @@ pub struct ScrubProgress {
     pub bytes: u64,
     /// Whether no pass has ended for one and a half intervals.
     pub is_overdue: bool,
+    /// Whether the peer has damaged blocks, and is still searching for their pins.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_untraced_damage: bool,
 }
 
 /// What a check has found.

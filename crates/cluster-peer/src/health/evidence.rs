@@ -117,7 +117,7 @@ impl Health {
         };
         let answers = futures::join!(
             self.ask(peer, "free space", self.rpc.call::<IPFSConnector::RepoStat>(at, ()), |it| fullness(&name, it)),
-            self.ask(peer, "scrub", self.rpc.call::<PinTracker::Scrub>(at, ()), |it| late_scrub(&name, &it)),
+            self.ask(peer, "scrub", self.rpc.call::<PinTracker::Scrub>(at, ()), |it| scrub_problems(&name, &it)),
             self.ask(peer, "disks", self.rpc.call::<IPFSConnector::Warnings>(at, ()), |warnings| {
                 reported(ProblemKind::DaemonWarning, warnings)
             }),
@@ -154,8 +154,14 @@ fn fullness(name: &str, stat: RepoStat) -> Vec<Problem> {
     Vec::from_iter(percent.filter(|percent| *percent >= NEARLY_FULL).map(problem))
 }
 
-fn late_scrub(name: &str, scrub: &ScrubProgress) -> Vec<Problem> {
+fn scrub_problems(name: &str, scrub: &ScrubProgress) -> Vec<Problem> {
     let advice = "see its log, or raise cluster.scrub_interval if its disk is too slow";
     let problem = || Problem::new(ProblemKind::ScrubOverdue, format!("the scrub of {name} is overdue: {advice}"));
-    Vec::from_iter(scrub.is_overdue.then(problem))
+    let untraced = || {
+        let text = format!(
+            "{name} has found damaged blocks, and is checking all its copies: `ipfs-cluster-ctl verify --all` shows their pins sooner"
+        );
+        Problem::new(ProblemKind::NoEvidence, text)
+    };
+    scrub.is_overdue.then(problem).into_iter().chain(scrub.has_untraced_damage.then(untraced)).collect()
 }

@@ -184,7 +184,7 @@ impl Integrity {
             self.note_damage(&reports.iter().filter_map(cid).collect::<Vec<_>>(), NOTICED);
             if reports.contains(&Damage::Untraced) {
                 self.checks.forget_all();
-                self.scrub.untraced.notify_one();
+                self.note_untraced();
             }
             if reports.contains(&Damage::Unknown) {
                 self.checks.forget_all();

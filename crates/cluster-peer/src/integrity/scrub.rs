@@ -11,7 +11,7 @@ use cluster_component::errors::{ClusterError, ConnectorError, TrackerError};
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::refusal::RefusalCause;
 use cluster_component::tasks::TaskScope;
-use cluster_component::tasks::blocking;
+use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
 use cluster_types::store::{StoredValue, Table};
@@ -26,6 +26,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 const ROW: StoredValue<Stored> = StoredValue::new(Table::Peer, b"scrub");
+
+/// Whether the pins of damaged blocks are still being searched for.
+const UNTRACED: StoredValue<bool> = StoredValue::new(Table::Peer, b"untraced-damage");
 
 /// How often the position is stored.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -54,7 +57,9 @@ pub(super) struct Scrub {
     /// `None` until it was read.
     stored: Mutex<Option<Stored>>,
     /// Notified when the connector has found damaged blocks, but not all of their pins.
-    pub(super) untraced: Notify,
+    untraced: Notify,
+    /// How often it has, since the last finished search began.
+    findings: Mutex<u64>,
 }
 
 /// What survives a restart, as JSON.
@@ -99,6 +104,7 @@ impl Integrity {
     pub(crate) fn scrub_progress(&self) -> ScrubProgress {
         let mut progress = ScrubProgress::default();
         progress.is_enabled = !self.scrub_interval.get().is_zero();
+        progress.has_untraced_damage = *lock_blocking(&self.scrub.findings) > 0;
         let Some(stored) = *self.scrub.stored.lock() else { return progress };
         progress.last_pass_at = stored.last.map(|(_, ended)| ended);
         progress.running_since = stored.current.map(|pass| pass.began_at);
@@ -111,10 +117,30 @@ impl Integrity {
 
     /// Starts the scrub, and the passes out of turn.
     pub(super) fn start_scrubs(self: &Arc<Self>, tasks: &TaskScope) {
+        if UNTRACED.get(&*self.durable) == Ok(Some(true)) {
+            self.note_untraced();
+        }
         let retries = Backoff::fixed(RETRY_AFTER);
         tasks.spawn_worker("tracker-trace", &self.clock, retries, Box::new(DamageSearch(Arc::clone(self))));
         let worker = RegularScrub { integrity: Arc::clone(self), pause: Duration::ZERO, interval: Duration::ZERO };
         tasks.spawn_worker("tracker-scrub", &self.clock, retries, Box::new(worker));
+    }
+
+    /// Has all copies checked, also after a restart.
+    pub(super) fn note_untraced(&self) {
+        self.count_findings(|findings| findings + 1);
+        self.scrub.untraced.notify_one();
+    }
+
+    fn count_findings(&self, count: impl FnOnce(u64) -> u64) {
+        blocking(|| {
+            let mut findings = self.scrub.findings.lock();
+            *findings = count(*findings);
+            if let Err(error) = UNTRACED.set(&*self.durable, Some(&(*findings > 0))).and_then(|()| self.durable.sync())
+            {
+                tracing::warn!(%error, "cannot store whether all copies must be checked");
+            }
+        });
     }
 
     async fn trace_damage(&self) -> Result<(), ClusterError> {
@@ -303,7 +329,9 @@ impl Worker for DamageSearch {
     async fn step(&mut self) -> Result<Step, ClusterError> {
         self.0.scrub.untraced.notified().now_or_never();
         tracing::info!("the IPFS daemon has damaged blocks: checking all copies of this peer");
+        let traced = *lock_blocking(&self.0.scrub.findings);
         self.0.trace_damage().await?;
+        self.0.count_findings(|findings| findings - traced);
         Ok(Step::Done)
     }
 

@@ -9,7 +9,9 @@ pub(super) async fn run(context: &Context, local: bool) -> Result<(), Failure> {
     let collected = context.client.repo_gc(local).await?;
     collected.show(context.encoding);
     if collected.peer_map.values().flat_map(|peer| &peer.keys).any(RepoGcKey::reports_damage) {
-        eprintln!("a pinned copy is damaged: its peer is looking for it (`ipfs-cluster-ctl verify --all` is faster)");
+        eprintln!(
+            "a pinned copy is damaged: its peer is looking for it (`ipfs-cluster-ctl verify --all` is faster; if that finds nothing, restart the IPFS daemon)"
+        );
     }
     let peers = collected.peer_map.len();
     match collected.peer_map.values().filter(|peer| has_failed(peer)).count() {

@@ -195,3 +195,19 @@ fn proc_a_kubo_that_has_only_shards_is_not_ok_without_its_blocks_either() {
 
     assert!(peer.ctl(&["health"]).stdout.contains("check that its disk is mounted"));
 }
+
+#[test]
+fn proc_damage_whose_pin_is_not_known_yet_is_reported_and_outlasts_a_crash() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, mut peer) = peer_of(&kubo, "720h");
+    let content = tree::bytes(1, 600_000);
+    let [checked, other] = [&content[..], &content[..300_000]].map(|bytes| pin(&peer, &kubo, &[], bytes));
+    fs::write(kubo.file_of(kubo.ask(&["refs", &checked]).lines().next().expect("a leaf")), "rot").expect("written");
+    let _checking = crate::limits::send(&peer.api, &format!("POST /pins/{checked}/verify"), "", 0);
+
+    until(&peer, &["health"], |health| health.contains("is checking all its copies"));
+    assert_eq!(peer.ctl(&["pin", "rm", "--no-status", &checked]).code, 0);
+    peer.kill();
+
+    until_damaged(&place.start(), &other);
+}
