@@ -1,109 +1,182 @@
 //! Tries the disk of the daemon. Kubo keeps its pins and its blocks apart, starts without the latter, and answers all other
 //! questions while their disk hangs or is not mounted.
+//!
+//! A disk that is empty, or in an older state, lacks the roots that were pinned last. So these are read, and one is replaced
+//! only after it was found next to its successors.
 
 use super::IpfsHttp;
 use super::pins::cid_of_pin;
 use super::verify::Stored;
 use cluster_component::errors::ConnectorError;
+use cluster_component::file;
+use cluster_component::ports::{in_time, sleep};
 use cluster_component::refusal::RefusalCause;
+use cluster_component::tasks::blocking;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
-/// How many pins of each type are listed for a sample, and how many it has. That is enough to notice an empty disk.
+/// How many pins of each type are listed for a sample.
 const LISTED_MAX: usize = 100;
-const SAMPLED_MAX: usize = 8;
+
+/// How many roots are kept, and how many new ones. Some are soon unpinned, or were stored long before.
+const ROOTS_MAX: usize = 8;
+
+/// How often new roots are read. During a stream of pins, a state that is older by less than twice this can go unnoticed.
+const TRIED_EVERY: Duration = Duration::from_secs(10);
+
+/// The file in the peer's folder with the roots, as JSON.
+const FILE: &str = "latest-roots";
 
 /// A pin of the daemon. That of a shard is listed under another CID than that of its node.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Root {
     cid: Cid,
     listed: String,
-    kind: &'static str,
+    is_direct: bool,
 }
 
-/// The root that is read, and whether that has failed the last time.
 #[derive(Default)]
-pub(super) struct Probe(Mutex<Option<(Root, bool)>>);
+pub(super) struct Probe {
+    roots: Mutex<Roots>,
+    /// Whether the last attempt has failed. Held during one.
+    has_failed: tokio::sync::Mutex<bool>,
+}
+
+/// The oldest first.
+#[derive(Default)]
+struct Roots {
+    found: Vec<Root>,
+    new: Vec<Root>,
+}
 
 impl Probe {
-    /// Prefers the root that was pinned last, which an older state of the disk lacks. One that fails stays.
     pub(super) fn note_pinned(&self, pin: &Pin) {
-        let mut known = self.0.lock();
-        if pin.max_depth <= 0 && shows_disk(&pin.cid) && !matches!(*known, Some((_, true))) {
-            let kind = if pin.max_depth == 0 { "direct" } else { "recursive" };
-            *known = Some((Root { cid: pin.cid, listed: pin.cid.to_string(), kind }, false));
+        if pin.max_depth <= 0 && shows_disk(&pin.cid) {
+            let mut roots = self.roots.lock();
+            roots.new.push(Root { cid: pin.cid, listed: pin.cid.to_string(), is_direct: pin.max_depth == 0 });
+            keep_latest(&mut roots.new);
         }
+    }
+
+    fn all(&self) -> Vec<Root> {
+        let roots = self.roots.lock();
+        [&roots.found[..], &roots.new].concat()
     }
 }
 
 impl IpfsHttp {
-    /// Reads one pinned root, and has all copies checked when that begins to fail. It does not return while the disk hangs.
+    /// Reads the roots, and has all copies checked when that begins to fail. It does not return while the disk hangs.
     pub(super) async fn disk_warning(&self) -> Result<Option<String>, ConnectorError> {
-        let known = self.probe.0.lock().clone();
-        let has_failed = matches!(known, Some((_, true)));
-        let mut tried = self.try_first(known.map(|(root, _)| root)).await?;
-        if tried.is_none() {
-            tried = self.try_first(self.sample().await?).await?;
+        let mut has_failed = self.probe.has_failed.lock().await;
+        let tried = self.probe.all();
+        let mut read = self.read_roots(&tried).await?;
+        if read.as_ref().is_ok_and(Vec::is_empty) {
+            read = self.read_roots(&self.sample().await?).await?;
         }
-        self.probe.0.lock().clone_from(&tried);
-        let Some((Root { cid, .. }, true)) = tried else { return Ok(None) };
-        if !has_failed {
+        if !std::mem::replace(&mut *has_failed, read.is_err()) && *has_failed {
             self.report_damaged_blocks();
         }
-        Ok(Some(format!(
-            "the IPFS daemon cannot read the root of its pin {cid}: before you unpin anything, check that its disk is \
-             mounted, and restart it, because it remembers missing blocks"
-        )))
+        let warning = |root| {
+            format!(
+                "the IPFS daemon cannot read the root of its pin {root}: before you unpin anything, check that its disk is \
+                 mounted, and restart it, because it remembers missing blocks"
+            )
+        };
+        Ok(read.map(|found| self.replace_roots(&tried, found)).err().map(warning))
     }
 
-    /// Reads a few roots, and has all copies checked if one is missing.
-    pub(super) async fn try_sample(&self) -> Result<(), ConnectorError> {
-        for root in self.sample().await? {
-            if matches!(self.stored(root.cid).await, Ok(Stored::Missing)) {
-                self.report_damaged_blocks();
-                break;
-            }
+    /// Tries the disk after each start of the daemon, and after new pins. `health` reports the errors.
+    pub(super) async fn watch_disk(&self, first_after: Duration) {
+        let mut restarts = self.restarts.subscribe();
+        sleep(&*self.clock, first_after).await;
+        let mut is_due = true;
+        loop {
+            let has_failed = is_due && self.disk_warning().await.is_err();
+            let has_restarted = in_time(&*self.clock, TRIED_EVERY, restarts.changed()).await.is_some();
+            is_due = has_failed || has_restarted || !self.probe.roots.lock().new.is_empty();
         }
-        Ok(())
     }
 
-    /// The first of these roots that is still pinned and not denied, and whether reading it fails.
-    async fn try_first(&self, roots: impl IntoIterator<Item = Root>) -> Result<Option<(Root, bool)>, ConnectorError> {
+    /// Without the file, a sample takes their place.
+    pub(super) fn load_roots(&self) {
+        let bytes = self.folder.as_ref().and_then(|folder| blocking(|| std::fs::read(folder.join(FILE))).ok());
+        self.probe.roots.lock().found = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    }
+
+    /// Call this when the peer stops.
+    pub(super) fn save_new_roots(&self) {
+        let has_new = !self.probe.roots.lock().new.is_empty();
+        if has_new && let Ok(_turn) = self.probe.has_failed.try_lock() {
+            self.save_roots();
+        }
+    }
+
+    fn save_roots(&self) {
+        let Some(path) = self.folder.as_ref().map(|folder| folder.join(FILE)) else { return };
+        let text = serde_json::json!(self.probe.all()).to_string();
+        if let Err(error) = blocking(|| file::replace(&path, text.as_bytes(), file::PRIVATE)) {
+            tracing::warn!(%error, "cannot write {}: after a restart, an older state of the daemon's disk can go unnoticed", path.display());
+        }
+    }
+
+    fn replace_roots(&self, tried: &[Root], mut found: Vec<Root>) {
+        keep_latest(&mut found);
+        let mut roots = self.probe.roots.lock();
+        roots.new.retain(|root| !tried.contains(root));
+        let has_changed = std::mem::replace(&mut roots.found, found) != roots.found;
+        drop(roots);
+        if has_changed {
+            self.save_roots();
+        }
+    }
+
+    /// Those that can be read, or else one that cannot although it is still pinned. A denied one shows nothing.
+    async fn read_roots(&self, roots: &[Root]) -> Result<Result<Vec<Root>, Cid>, ConnectorError> {
+        let mut found = Vec::new();
         for root in roots {
-            let tried = async { Ok((self.stored(root.cid).await?, self.held_as(&root.listed, root.kind).await?)) };
-            match tried.await {
-                Ok((_, IpfsPinStatus::Unpinned)) => {}
-                Ok((stored, _)) => {
-                    return Ok(Some((
-                        root,
-                        matches!(stored, Stored::Missing | Stored::Corrupt | Stored::Unreadable(_)),
-                    )));
-                }
-                Err(error) if ConnectorError::refusal(&error) == Some(RefusalCause::Blocked) => {}
-                Err(error) => return Err(error),
+            let stored = match self.stored(root.cid).await {
+                Err(error) if error.refusal() == Some(RefusalCause::Blocked) => continue,
+                stored => stored?,
+            };
+            if !matches!(stored, Stored::Missing | Stored::Corrupt | Stored::Unreadable(_)) {
+                found.retain(|other| other != root);
+                found.push(root.clone());
+            } else if self.held_as(&root.listed, kind(root.is_direct)).await? != IpfsPinStatus::Unpinned {
+                return Ok(Err(root.cid));
             }
         }
-        Ok(None)
+        Ok(Ok(found))
     }
 
     async fn sample(&self) -> Result<Vec<Root>, ConnectorError> {
         let mut roots = Vec::new();
-        for kind in ["recursive", "direct"] {
-            let mut lines = self.daemon.lines(&format!("pin/ls?stream=true&type={kind}"), self.timeout()).await?;
+        for is_direct in [false, true] {
+            let mut lines =
+                self.daemon.lines(&format!("pin/ls?stream=true&type={}", kind(is_direct)), self.timeout()).await?;
             for _ in 0..LISTED_MAX {
                 let Some(row) = self.next_row(&mut lines).await? else { break };
                 roots.extend(cid_of_pin(&row.cid).ok().filter(shows_disk).map(|cid| Root {
                     cid,
                     listed: row.cid,
-                    kind,
+                    is_direct,
                 }));
-                if roots.len() == SAMPLED_MAX {
+                if roots.len() == ROOTS_MAX {
                     return Ok(roots);
                 }
             }
         }
         Ok(roots)
     }
+}
+
+fn kind(is_direct: bool) -> &'static str {
+    if is_direct { "direct" } else { "recursive" }
+}
+
+fn keep_latest(roots: &mut Vec<Root>) {
+    roots.drain(..roots.len().saturating_sub(ROOTS_MAX));
 }
 
 /// Kubo writes the empty directory by itself.

@@ -247,11 +247,14 @@ impl IpfsHttp {
 #[async_trait]
 impl Component for IpfsHttp {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        self.load_roots();
         tasks.spawn_until_stopped("ipfshttp-watch", self.run());
         Ok(())
     }
 
-    async fn shutdown(&self) {}
+    async fn shutdown(&self) {
+        self.save_new_roots();
+    }
 }
 
 #[async_trait]

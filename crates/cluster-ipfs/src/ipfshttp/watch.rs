@@ -41,9 +41,6 @@ struct Sightings {
     was_kept: bool,
 }
 
-/// The pause after the daemon has failed to list its pins.
-const LISTED_AGAIN: Duration = Duration::from_secs(60);
-
 impl Sightings {
     /// Notes an answer, or the lack of one. Returns whether the daemon may be another process than before.
     fn is_new(&mut self, now: Option<Sighting>) -> bool {
@@ -109,19 +106,6 @@ impl IpfsHttp {
         futures::stream::select(rises(&self.restarts, Damage::Unknown), rises(&self.findings, Damage::Untraced)).boxed()
     }
 
-    /// Tries the disk after each start of the daemon.
-    async fn look_for_losses(&self) {
-        let mut restarts = self.restarts.subscribe();
-        sleep(&*self.clock, ASK_INTERVAL).await;
-        loop {
-            if self.try_sample().await.is_err() {
-                let _either = in_time(&*self.clock, LISTED_AGAIN, restarts.changed()).await;
-            } else if restarts.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// Reads the note of a lost datastore for as long as it exists. Only a start writes one. `health` reports the errors.
     async fn watch_pins_lost(&self) {
         while let Some(folder) = &self.folder
@@ -133,7 +117,7 @@ impl IpfsHttp {
 
     pub(super) async fn run(self: Arc<Self>) {
         let id = self.wait_for_daemon().await;
-        futures::join!(self.watch(id), self.keep_connected(), self.look_for_losses(), self.watch_pins_lost());
+        futures::join!(self.watch(id), self.keep_connected(), self.watch_disk(ASK_INTERVAL), self.watch_pins_lost());
     }
 }
 

@@ -211,3 +211,19 @@ fn proc_damage_whose_pin_is_not_known_yet_is_reported_and_outlasts_a_crash() {
 
     until_damaged(&place.start(), &other);
 }
+
+#[test]
+fn proc_neither_a_later_pin_nor_a_restart_hides_an_older_state_of_the_disk_of_a_kubo() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, mut peer) = peer_of(&kubo, "720h");
+    let lost = pin(&peer, &kubo, &[], b"only copy");
+    until(&peer, &["health"], |health| health.starts_with("ok"));
+    peer.kill();
+    (0..40).for_each(|number| drop(kubo.ask(&["pin", "add", &kubo.add(&[], &[number]).to_string()])));
+
+    fs::remove_file(kubo.file_of(&lost)).expect("removed");
+    let peer = place.start();
+    pin(&peer, &kubo, &[], b"later");
+
+    assert!(peer.ctl(&["health"]).stdout.contains(&format!("cannot read the root of its pin {lost}")));
+}
