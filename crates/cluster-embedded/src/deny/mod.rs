@@ -96,11 +96,14 @@ impl Denied {
 }
 
 impl Denylists {
-    /// Reads the lists of these folders, which need not exist. A list that cannot be read is an error, because the node
-    /// would serve what it denies.
+    /// Reads the lists of these folders, which need not exist. One of the peer's own that cannot be read is an error, because
+    /// the node would serve what it denies. The others can be meant for another program, and are a warning.
     pub(crate) fn open(folders: Vec<PathBuf>) -> Result<Self, String> {
         let this = Self { folders, ..Self::default() };
-        this.update(&this.files()?, |_, _| true).map(|()| this)
+        let own = this.folders.len().saturating_sub(1);
+        this.update(&this.files_in(own)?, |_, _| true)?;
+        *this.failure.lock() = this.look(&Files::new()).1.err();
+        Ok(this)
     }
 
     /// Why a list is not up to date, and which lists have mostly invalid lines.
@@ -152,15 +155,11 @@ impl Denylists {
         }
     }
 
-    fn files(&self) -> Result<Files, String> {
+    fn files_in(&self, position: usize) -> Result<Files, String> {
         let mut files = Files::new();
-        for (position, folder) in self.folders.iter().enumerate() {
-            // The account of a service often cannot enter a home.
-            if position + 1 == self.folders.len() || folder.is_dir() {
-                find_lists(position, folder, 0, &mut files)?;
-            }
-        }
-        Ok(files)
+        // The account of a service often cannot enter a home.
+        let folder = self.folders.get(position).filter(|folder| position + 1 == self.folders.len() || folder.is_dir());
+        folder.map_or(Ok(()), |folder| find_lists(position, folder, 0, &mut files)).map(|()| files)
     }
 
     /// Brings the lists up to date, where `is_due` allows it for a file and its former stamp. A list that cannot be read
@@ -190,15 +189,19 @@ impl Denylists {
     /// Reads what has changed. A file that is being replaced can be missing or half written. So unless it has grown, it
     /// counts only if it is as it was at the look `before`.
     fn look(&self, before: &Files) -> (Files, Result<(), String>) {
-        let files = match self.files() {
-            Ok(files) => files,
-            Err(error) => return (before.clone(), Err(error)),
-        };
+        let mut files = Files::new();
+        let mut listed = Ok(());
+        for position in 0..self.folders.len() {
+            files.extend(self.files_in(position).unwrap_or_else(|error| {
+                listed = Err(error);
+                before.clone().into_iter().filter(|((folder, _), _)| *folder == position).collect()
+            }));
+        }
         let result = self.update(&files, |path, former| {
             let has_grown = files.get(path).is_some_and(|now| former.is_none_or(|former| now.bytes > former.bytes));
             has_grown || files.get(path) == before.get(path)
         });
-        (files, result)
+        (files, listed.and(result))
     }
 }
 
@@ -285,6 +288,17 @@ mod tests {
         });
 
         assert_eq!(warnings, [1, 1, 1, 0, 0, 0]);
+    }
+
+    #[test]
+    fn a_list_of_another_program_that_cannot_be_read_is_reported_and_stops_no_other() {
+        let [shared, own] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+        std::fs::write(shared.path().join("a.deny"), "version: 2\n---\n").expect("written");
+        std::fs::write(shared.path().join("b.deny"), CID).expect("written");
+
+        let lists = Denylists::open(vec![shared.path().into(), own.path().into()]).expect("opened");
+
+        assert_eq!((lists.warnings().len(), lists.allows(&CID.parse().expect("a CID"))), (1, false));
     }
 
     #[test]
