@@ -17,6 +17,9 @@ use std::io::{self, Read};
 /// The line `---` ends a header only within so many bytes. As in the specification.
 const HEADER_BYTES_MAX: usize = 1 << 20;
 
+/// So many folders of a path are hashed. Strangers choose its length.
+const HASHED_DEPTH_MAX: usize = 64;
+
 /// So many bytes of a double hash are kept.
 const DIGEST_BYTES: usize = 16;
 
@@ -136,16 +139,23 @@ impl Rules {
         let anywhere = self.anywhere.iter().filter(|_| !names.is_empty());
         let plain = self.by_root.get(&root.key()).into_iter().flatten().chain(anywhere);
         let plain = plain.filter(|rule| rule.matches(names));
+        let folders =
+            names.match_indices('/').take(HASHED_DEPTH_MAX).flat_map(|(end, _)| self.hashed_rules(root, &names[..end]));
+        let hashed = folders.filter(|verdict| !verdict.allows).chain(self.hashed_rules(root, names));
+        let verdict = plain.map(|rule| &rule.verdict).chain(hashed).max().copied()?;
+        let is_common = |cid| COMMON_BLOCKS.iter().any(|block| dag::hash::verify(cid, block));
+        Some(verdict).filter(|_| !matches!(root, Root::Content(cid) if is_common(cid)))
+    }
+
+    fn hashed_rules(&self, root: &Root, names: &str) -> Vec<&Verdict> {
         let texts = if self.hashed.is_empty() { Vec::new() } else { root.hashed_texts(names) };
-        let hashed = self.hashed.iter().flat_map(|(function, digests)| {
+        let rules = self.hashed.iter().flat_map(|(function, digests)| {
             let naming = Naming { version_1: true, hash: *function, inline: None };
             texts.iter().filter_map(move |text| {
                 digests.get(naming.cid(dag::RAW, text.as_bytes()).hash().digest().first_chunk()?)
             })
         });
-        let verdict = plain.map(|rule| &rule.verdict).chain(hashed).max().copied()?;
-        let is_common = |cid| COMMON_BLOCKS.iter().any(|block| dag::hash::verify(cid, block));
-        Some(verdict).filter(|_| !matches!(root, Root::Content(cid) if is_common(cid)))
+        rules.collect()
     }
 
     fn add(&mut self, line: &str, number: u32) -> Result<(), String> {

@@ -114,3 +114,15 @@ fn a_rule_counts_in_upper_case_before_dashes_and_between_carriage_returns() {
         assert!(denies(&rules(&text), &Root::Content(denied), ""), "{text:?}");
     }
 }
+
+#[test]
+fn the_hash_of_a_folder_denies_the_paths_below_it() {
+    let root = cid(dag::DAG_PB, "a");
+    let rules =
+        rules(&format!("//{}", data_encoding::HEXLOWER.encode(cid(dag::RAW, &format!("{root}/a/b")).hash().digest())));
+
+    assert_eq!(
+        ["a/b", "a/b/c/d", "a/bc", "a"].map(|names| denies(&rules, &Root::Content(root), names)),
+        [true, true, false, false]
+    );
+}
