@@ -215,10 +215,12 @@ impl Host {
         let pace = |text: &str| rate(text).map(|rate| Arc::new(Pace::new(rate)));
         let paces = Paces { coming: pace(&config.download_max), going: pace(&config.upload_max) };
         let streams = Streams { orders: orders.clone(), shared: Arc::clone(&shared), paces: paces.clone() };
-        let bitswap =
-            Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored { blocks, denied, shared: Arc::clone(&shared) })));
+        let bitswap = Arc::new(Bitswap::new(
+            Arc::new(streams),
+            Arc::new(Stored { blocks, denied: Arc::clone(&denied), shared: Arc::clone(&shared) }),
+        ));
         let wire = Wire { me: key.public().to_peer_id(), orders: orders.clone(), shared: Arc::clone(&shared) };
-        let announcer = Arc::new(Announcer::new(Arc::new(wire), pins, shared.announces_in.subscribe(), clock));
+        let announcer = Arc::new(Announcer::new(Arc::new(wire), pins, denied, shared.announces_in.subscribe(), clock));
         let web = Web::new(&config, paces.coming.clone());
         let unstarted = Mutex::new(Some(Unstarted { commands, paces }));
         let most = rate(&config.download_max);

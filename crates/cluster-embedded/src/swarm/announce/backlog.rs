@@ -3,6 +3,7 @@
 
 use super::survey::Place;
 use super::sweep::Root;
+use crate::deny::Denylists;
 use crate::pins::Pins;
 use cluster_component::PAGE_MAX;
 use cluster_types::explain::Announcement;
@@ -66,6 +67,8 @@ fn key_of(cid: &Cid) -> Vec<u8> {
 pub(super) struct Backlog {
     pub(super) store: Arc<dyn Datastore>,
     pub(super) pins: Pins,
+    /// A root that is allowed again waits for the next round.
+    pub(super) denied: Arc<Denylists>,
 }
 
 impl Backlog {
@@ -95,7 +98,11 @@ impl Backlog {
         let mut first = BinaryHeap::new();
         let mut page = self.pins.page(None, PAGE_MAX)?;
         while let Some(last) = page.last() {
-            for root in page.iter().map(|held| Root::of(held.cid)).filter(|root| root.place >= from) {
+            for root in page
+                .iter()
+                .map(|held| Root::of(held.cid))
+                .filter(|root| root.place >= from && self.denied.allows(&root.cid))
+            {
                 if first.len() < most {
                     first.push(root);
                 } else if let Some(mut furthest) = first.peek_mut().filter(|furthest| root < **furthest) {
@@ -107,7 +114,7 @@ impl Backlog {
         Ok(first.into_sorted_vec())
     }
 
-    /// Some of the roots that wait, sorted. Those that were unpinned meanwhile are removed.
+    /// Some of the roots that wait, sorted. Those that were unpinned or denied meanwhile are removed.
     pub(super) fn waiting(&self, most: usize) -> Result<Vec<Root>, StoreError> {
         loop {
             let mut keys = Vec::new();
@@ -119,6 +126,11 @@ impl Backlog {
             let is_all = keys.len() < most;
             for key in keys {
                 match Cid::from_bytes(&key[WAITING.len()..]) {
+                    Ok(cid) if !self.denied.allows(&cid) => {
+                        let mut batch = Batch::new();
+                        batch.delete(Table::BlockMeta, key);
+                        self.store.write(batch)?;
+                    }
                     Ok(cid) if self.pins.get(&cid)?.is_some() => roots.push(Root::of(cid)),
                     Ok(cid) => self.pins.delete_unless_pinned(&cid, key)?,
                     Err(error) => {

@@ -13,6 +13,7 @@ pub(super) use survey::SERVERS;
 pub(super) use wire::Wire;
 
 use super::dht::Table;
+use crate::deny::Denylists;
 use crate::pins::Pins;
 use backlog::{Backlog, Round};
 use cluster_component::ports::{Clock, sleep};
@@ -55,13 +56,14 @@ impl Announcer {
     pub(super) fn new(
         requests: Arc<dyn Requests>,
         (store, pins): (Arc<dyn Datastore>, Pins),
+        denied: Arc<Denylists>,
         tables: watch::Receiver<Tables>,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let sweeps = Table::BOTH.map(|table| Sweep::new(Arc::clone(&requests), table));
         Self {
             sweeps,
-            backlog: Backlog { store, pins },
+            backlog: Backlog { store, pins, denied },
             tables,
             clock,
             failing_since: Mutex::default(),
@@ -71,6 +73,7 @@ impl Announcer {
 
     /// Announces one block now.
     pub(super) async fn announce_now(&self, cid: Cid) -> Result<(), String> {
+        self.backlog.denied.check(&cid).map_err(|denied| denied.to_string())?;
         let check = async |outcome: Outcome| none_failed(failed(&outcome?));
         self.announce(&[Root::of(cid)], check).await
     }

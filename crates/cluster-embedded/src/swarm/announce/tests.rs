@@ -77,6 +77,7 @@ struct World {
     dht: Arc<Dht>,
     store: Arc<MemoryStore>,
     pins: Pins,
+    denied: Arc<Denylists>,
     clock: Arc<ManualClock>,
     tables: watch::Sender<Tables>,
 }
@@ -88,13 +89,20 @@ impl World {
         let (dht, store) = (Arc::new(Dht { servers, ..Dht::default() }), Arc::new(MemoryStore::new()));
         let pins = Pins::new(Arc::clone(&store) as _).announced();
         pins.set_all(&roots.map(|number| (cid(number), -1)).collect::<Vec<_>>()).expect("pinned");
-        Self { dht, store, pins, clock: Arc::default(), tables: watch::Sender::new([true, false]) }
+        Self {
+            dht,
+            store,
+            pins,
+            denied: Arc::default(),
+            clock: Arc::default(),
+            tables: watch::Sender::new([true, false]),
+        }
     }
 
     /// A new one, as after a restart.
     fn announcer(&self) -> Announcer {
         let (dht, store, clock) = (Arc::clone(&self.dht), Arc::clone(&self.store), Arc::clone(&self.clock));
-        Announcer::new(dht, (store, self.pins.clone()), self.tables.subscribe(), clock)
+        Announcer::new(dht, (store, self.pins.clone()), Arc::clone(&self.denied), self.tables.subscribe(), clock)
     }
 
     /// Begins a round, or continues one.
@@ -242,4 +250,17 @@ async fn pauses_double_up_to_a_limit_and_a_new_root_ends_them() {
         pauses.push(begun.elapsed().as_secs());
     }
     assert_eq!(pauses, [5, 10, 20, 40, 80, 160, 320, 600, 600, 5]);
+}
+
+#[tokio::test]
+async fn a_denied_root_is_neither_announced_nor_waits() {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("a.deny"), format!("{}\n{}", cid(1), cid(2))).expect("written");
+    let denied = Arc::new(Denylists::open(vec![folder.path().into()]).expect("read"));
+    let world = World { denied, ..World::new(1, 0..2) };
+
+    world.round().await.expect("announced");
+    [2, 3].into_iter().for_each(|number| world.pin(number));
+
+    assert_eq!((world.dht.records(), world.dht.has(0), world.waiting()), (1, true, [cid(3)].into()));
 }
