@@ -1,10 +1,12 @@
-//! The calls about the settings of the cluster.
+//! The calls about the settings and the denylist of the cluster.
 
 use crate::calls::escape;
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
+use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::settings::{SettingsChange, SettingsReport};
 use http::Method;
+use serde_json::{Value, json};
 
 impl Client {
     /// Returns all settings, or the one with this key, and the members that differ.
@@ -20,8 +22,34 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn change_settings(&self, change: &SettingsChange) -> Result<SettingsReport, ClientError> {
-        let content_type = Some("application/json".into());
-        let body = serde_json::json!(change).to_string().into();
-        self.object(Ask { content_type, body, ..Ask::new(Method::PATCH, "/config") }).await
+        self.object(with_json(Method::PATCH, "/config", &json!(change))).await
     }
+
+    /// Returns the denylist of the cluster.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn denylist(&self) -> Result<DenylistReport, ClientError> {
+        self.object(Ask::get("/denylist")).await
+    }
+
+    /// Adds entries to it.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn denylist_add(&self, entries: &Denylist) -> Result<DenylistReport, ClientError> {
+        self.object(with_json(Method::POST, "/denylist", &json!(entries))).await
+    }
+
+    /// Removes entries from it.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn denylist_remove(&self, entries: &Denylist) -> Result<DenylistReport, ClientError> {
+        self.object(with_json(Method::DELETE, "/denylist", &json!(entries))).await
+    }
+}
+
+fn with_json(method: Method, path: &str, body: &Value) -> Ask {
+    Ask { content_type: Some("application/json".into()), body: body.to_string().into(), ..Ask::new(method, path) }
 }

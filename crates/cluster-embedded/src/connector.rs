@@ -2,7 +2,7 @@
 
 use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
-use crate::deny::Denylists;
+use crate::deny::{Denylists, shared};
 use crate::disks::{Accept, open_blocks};
 use crate::grace::Grace;
 use crate::identity;
@@ -127,7 +127,8 @@ impl Embedded {
     /// When the folder or the datastore cannot be used, or they do not belong together.
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
-        let denied = Arc::new(Denylists::open(parts.denylists).map_err(failed)?);
+        let shared = shared::Shared::new(parts.settings.follow_denylist(), parts.folder.join("subscriptions"));
+        let denied = Arc::new(Denylists::open(parts.denylists).map_err(failed)?.with(shared));
         let store = open_blocks(&config, &parts.folder, &parts.store, Accept::Own).map_err(failed)?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
@@ -282,6 +283,7 @@ impl Component for Embedded {
         if self.node.config.empties_disks() {
             tasks.spawn_until_stopped("ipfs disks", Arc::clone(&self.node).empty_disks());
         }
+        self.node.start_subscriptions(tasks);
         tasks.spawn_until_stopped("ipfs denylists", Arc::clone(&self.node).watch_denylists());
         let this = Arc::clone(&self);
         tasks.spawn_until_stopped("ipfs uploads", async move { this.delivered.watch(&*this.node.clock).await });
@@ -491,6 +493,10 @@ impl IpfsConnector for Embedded {
 
     fn damage(&self) -> BoxStream<'static, Damage> {
         Arc::clone(&self.node).damage()
+    }
+
+    fn check_denylist(&self, entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
+        shared::check(entries).map_err(ConnectorError::Invalid)
     }
 
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {

@@ -161,6 +161,10 @@ impl IpfsConnector for Metered {
         self.inner.damage()
     }
 
+    fn check_denylist(&self, entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
+        self.inner.check_denylist(entries)
+    }
+
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {
         self.inner.check_allowed(cid)
     }

@@ -17,6 +17,7 @@ pub mod block;
 pub mod bulk;
 pub mod cid;
 pub mod copies;
+pub mod denylist;
 pub mod digest;
 pub mod drain;
 pub mod duration;

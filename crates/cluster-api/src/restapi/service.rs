@@ -147,6 +147,9 @@ impl RestApi {
             Route::Setting => super::settings::list(self, Some(argument)).await,
             Route::SettingsChange => super::settings::change(self, &request, body).await.unwrap_or_else(refuse),
             Route::Invite => super::invitations::create(self, &request).await.unwrap_or_else(refuse),
+            Route::Denylist | Route::DenylistAdd | Route::DenylistRemove => {
+                super::settings::denylist(self, &request, body).await.unwrap_or_else(refuse)
+            }
             Route::Users => users::list(access).await.unwrap_or_else(refuse),
             Route::UserAdd | Route::UserSet => {
                 users::set(access, &request, argument, body).await.unwrap_or_else(refuse)

@@ -173,6 +173,16 @@ pub trait IpfsConnector: Component {
         futures::stream::pending().boxed()
     }
 
+    /// Checks entries before they are added to the denylist of the cluster. The default is for a connector that does not obey it.
+    ///
+    /// # Errors
+    /// When one of them would deny nothing.
+    fn check_denylist(&self, _entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
+        Err(ConnectorError::Invalid(
+            "the IPFS daemon of this peer obeys only its own denylists: add the rule there".into(),
+        ))
+    }
+
     /// Checks a CID before it is added to the pinset. This must not wait for the disk. The default allows all.
     ///
     /// # Errors

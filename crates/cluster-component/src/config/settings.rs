@@ -10,6 +10,7 @@
 use super::document::{full_form, read};
 use super::{ComponentConfig, ConfigError, Live, find_key, parse_value, section_path};
 use cluster_types::account::{RecordEdits, Records};
+use cluster_types::denylist::Denylist;
 use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::settings::{Origin, Setting, SettingsChange, UsedValues};
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 const ADVICE: &str = "`ipfs-cluster-ctl config ls` lists the settings of the cluster, and `ipfs-cluster-service config set` \
@@ -33,6 +35,7 @@ pub struct Settings {
     records: watch::Sender<Arc<Records>>,
     /// By their paths.
     keys: Arc<Mutex<BTreeMap<String, Key>>>,
+    obeys_denylist: Arc<AtomicBool>,
 }
 
 struct Key {
@@ -56,6 +59,9 @@ impl Settings {
     /// What the keys of the records begin with.
     pub const PREFIX: &str = "setting/";
 
+    /// Among the [used](Self::used) values, the key of the hash of the denylist.
+    pub const DENYLIST: &str = "denylist";
+
     /// A section of this peer, with the settings applied.
     #[must_use]
     pub fn follow<C: ComponentConfig + Clone + Send + Sync + 'static>(&self, own: &C) -> Live<C> {
@@ -71,6 +77,21 @@ impl Settings {
                 .unwrap_or_else(|| own.clone())
         };
         Live::new(self.records.clone(), Box::new(apply))
+    }
+
+    /// The denylist of the cluster, for a connector that obeys it.
+    #[must_use]
+    pub fn follow_denylist(&self) -> Live<Denylist> {
+        self.obeys_denylist.store(true, Ordering::Relaxed);
+        Live::new(self.records.clone(), Box::new(Denylist::of))
+    }
+
+    /// The denylist of the cluster, and its hash.
+    #[must_use]
+    pub fn denylist(&self) -> (Denylist, String) {
+        let list = Denylist::of(&self.records.borrow());
+        let hash = hex::encode(Sha256::digest(serde_json::json!(list).to_string()));
+        (list, hash)
     }
 
     /// Lets clients change the settings of a section here, also if only other peers have it.
@@ -112,7 +133,9 @@ impl Settings {
     #[must_use]
     pub fn used(&self) -> UsedValues {
         let used = self.list().into_iter().filter(|it| self.keys.lock()[&it.key].section.is_used);
-        UsedValues { values: used.map(|it| (it.key, it.value.to_string())).collect() }
+        let denylist =
+            self.obeys_denylist.load(Ordering::Relaxed).then(|| (Self::DENYLIST.to_owned(), self.denylist().1));
+        UsedValues { values: used.map(|it| (it.key, it.value.to_string())).chain(denylist).collect() }
     }
 
     /// The path of the key that a user has typed.

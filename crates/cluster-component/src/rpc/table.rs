@@ -28,6 +28,7 @@ use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::admission::Standing;
 use cluster_types::backup::{BackupHealth, BackupOrder};
 use cluster_types::copies::PinVersion;
+use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
@@ -273,6 +274,8 @@ rpc_table! {
         Closed unary Settings (Option<String>) -> SettingsReport = |c, key| c.settings.settings(key);
         /// Changes settings.
         Closed unary ChangeSettings (SettingsChange) -> SettingsReport = |c, change| c.settings.change_settings(change);
+        /// Adds entries to the denylist, or removes them, and returns it.
+        Closed unary ChangeDenylist ((Denylist, bool)) -> DenylistReport = |c, (entries, adds)| c.settings.change_denylist(entries, adds);
         /// The values that this peer uses, once it has the changes of that one.
         Trusted unary UsedSettings (PeerId) -> UsedValues = |c, asker| c.settings.used_settings(asker);
         /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.

@@ -1,7 +1,8 @@
 //! Denylists: content that this node neither serves nor accepts. They are the `.deny` files of a few folders, and are read
-//! again when they change. `rules` reads and applies one list.
+//! again when they change. `rules` reads and applies one list, and `shared` has those of the cluster.
 
 pub(crate) mod rules;
+pub(crate) mod shared;
 
 use crate::node::Node;
 use cluster_component::errors::ConnectorError;
@@ -34,6 +35,7 @@ pub(crate) struct Denylists {
     /// The peer's own folder is the last. The others are shared with Kubo.
     folders: Vec<PathBuf>,
     lists: RwLock<Arc<Lists>>,
+    shared: Option<Arc<shared::Shared>>,
     /// Why the last look has failed.
     failure: Mutex<Option<String>>,
 }
@@ -67,14 +69,14 @@ type Files = BTreeMap<Place, Stamp>;
 #[error("{what} {BLOCKED}")]
 pub(crate) struct Denied {
     what: String,
-    list: PathBuf,
+    list: String,
     line: u32,
 }
 
 impl From<Denied> for ConnectorError {
     /// Strangers at the gateway do not learn the rule.
     fn from(denied: Denied) -> Self {
-        tracing::debug!(list = %denied.list.display(), line = denied.line, "{denied}");
+        tracing::debug!(list = denied.list, line = denied.line, "{denied}");
         Self::Blocked(denied.to_string())
     }
 }
@@ -90,8 +92,7 @@ impl List {
 impl Denied {
     /// The error for somebody who can change the pinset.
     pub(crate) fn with_rule(self) -> ConnectorError {
-        let list = self.list.file_name().unwrap_or_default().display();
-        ConnectorError::Blocked(format!("{self} (line {} of the denylist {list})", self.line))
+        ConnectorError::Blocked(format!("{self} (line {} of the denylist {})", self.line, self.list))
     }
 }
 
@@ -106,13 +107,23 @@ impl Denylists {
         Ok(this)
     }
 
+    pub(crate) fn with(self, shared: shared::Shared) -> Self {
+        Self { shared: Some(Arc::new(shared)), ..self }
+    }
+
     /// Why a list is not up to date, and which lists have mostly invalid lines.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lists = Arc::clone(&self.lists.read());
         let useless = lists.iter().filter(|(_, list)| list.is_invalid).map(|((_, path), _)| {
             format!("most lines of the denylist {} are invalid (see the log, and correct or remove it)", path.display())
         });
-        self.failure.lock().clone().into_iter().chain(useless).collect()
+        self.failure
+            .lock()
+            .clone()
+            .into_iter()
+            .chain(useless)
+            .chain(self.shared.iter().flat_map(|shared| shared.warnings()))
+            .collect()
     }
 
     /// Fails if a block is denied.
@@ -145,12 +156,21 @@ impl Denylists {
         self.decide(verdict, || path.to_string())
     }
 
-    /// The last list with a matching rule decides.
+    /// The rules of the cluster decide first, then the last file with a matching rule, and then the subscriptions.
     fn decide(&self, verdict: impl Fn(&Rules) -> Option<Verdict>, what: impl FnOnce() -> String) -> Result<(), Denied> {
         let lists = Arc::clone(&self.lists.read());
         let of_list = |list: &List| verdict(&list.rules).or_else(|| verdict(list.last_good.as_ref()?));
-        match lists.iter().rev().find_map(|((_, path), list)| Some((path, of_list(list)?))) {
-            Some((list, Verdict { line, allows: false })) => Err(Denied { what: what(), list: list.clone(), line }),
+        let of_files = || {
+            let (path, verdict) = lists.iter().rev().find_map(|((_, path), list)| Some((path, of_list(list)?)))?;
+            Some((path.file_name().unwrap_or_default().display().to_string(), verdict))
+        };
+        let shared = self.shared.as_ref();
+        match shared
+            .and_then(|it| it.by_rules(&verdict))
+            .or_else(of_files)
+            .or_else(|| shared?.by_subscriptions(&verdict))
+        {
+            Some((list, Verdict { line, allows: false })) => Err(Denied { what: what(), list, line }),
             _ => Ok(()),
         }
     }

@@ -16,6 +16,7 @@ mod allocation;
 mod barrier;
 mod change;
 pub mod config;
+mod denylist;
 mod drain;
 mod early_uploads;
 mod expiry;

@@ -11,6 +11,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
+use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::settings::{MemberValue, SettingsChange, SettingsReport, UsedValues};
 use cluster_types::{Edit, PeerId, Requests};
 use futures::future::join_all;
@@ -62,6 +63,13 @@ impl SharedSettings for MainCluster {
         Ok(report)
     }
 
+    async fn change_denylist(&self, entries: Denylist, adds: bool) -> Result<DenylistReport, ClusterError> {
+        if entries != Denylist::default() {
+            self.log_denials(&entries, adds).await?;
+        }
+        self.report_denylist().await
+    }
+
     async fn used_settings(&self, asker: PeerId) -> Result<UsedValues, ClusterError> {
         let consensus = &self.parts.consensus;
         let catching_up = async { (consensus.wait_for_sync().await, consensus.catch_up_with(asker).await) };
@@ -110,17 +118,25 @@ impl MainCluster {
 
     /// Returns when the members that answer have the changes of this peer and use its records, and the other way round.
     pub(super) async fn exchange_changes(&self) -> Result<(), ClusterError> {
-        self.compare_settings().await.map(drop)
+        self.settings_of_others().await.map(drop)
     }
 
-    async fn compare_settings(&self) -> Result<SettingsReport, ClusterError> {
+    /// The same, with what each uses then.
+    pub(super) async fn settings_of_others(
+        &self,
+    ) -> Result<Vec<(PeerId, Result<UsedValues, &'static str>)>, ClusterError> {
         let mut members = self.roster.voters().await?;
         members.remove(&self.parts.rpc.me());
         let answers = join_all(members.iter().map(|peer| self.settings_at(*peer))).await;
         self.load_settings()?;
+        Ok(members.into_iter().zip(answers).collect())
+    }
+
+    async fn compare_settings(&self) -> Result<SettingsReport, ClusterError> {
+        let answers = self.settings_of_others().await?;
         let mut report = SettingsReport::default();
         report.settings = self.parts.settings.list();
-        for (peer, answer) in members.into_iter().zip(answers) {
+        for (peer, answer) in answers {
             let with = |value| MemberValue::new(peer, self.roster.name_of(&peer), value);
             let used = answer.inspect_err(|reason| report.unanswered.push(with((*reason).into()))).unwrap_or_default();
             for setting in &mut report.settings {

@@ -3,6 +3,7 @@
 mod backup;
 mod config;
 mod content;
+mod deny;
 mod pin_import;
 mod pin_set;
 mod search;
@@ -12,6 +13,7 @@ mod user;
 pub(crate) use self::backup::{Backup, BackupRestore};
 pub(crate) use self::config::Config;
 pub(crate) use self::content::{Get, Source};
+pub(crate) use self::deny::{Deny, Entries};
 pub(crate) use self::pin_import::PinImport;
 pub(crate) use self::pin_set::{PinSet, Where};
 pub(crate) use self::search::Search;
@@ -203,6 +205,9 @@ pub(crate) enum Command {
     /// List and change the settings that all peers share
     #[command(subcommand, arg_required_else_help = true)]
     Config(Config),
+    /// List and change the denylist that all peers share
+    #[command(subcommand, arg_required_else_help = true)]
+    Deny(Deny),
     /// Show what uses the space of each peer, and the largest pins
     Du,
     /// Show the pins, bytes and quotas of each user

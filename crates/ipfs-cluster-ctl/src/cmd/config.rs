@@ -22,6 +22,6 @@ pub(super) async fn run(Context { client, encoding, .. }: &Context, command: Con
         (Config::Get { .. }, [setting]) if *encoding != Encoding::Json => print!("{}", settings::value_line(setting)),
         _ => report.show(*encoding),
     }
-    eprint!("{}", settings::warnings(&report));
+    eprint!("{}", settings::warnings(&report.unanswered));
     Ok(())
 }

@@ -5,6 +5,7 @@ mod backup;
 mod bulk;
 mod config;
 mod content;
+mod deny;
 mod dry_run;
 mod gc;
 mod health;
@@ -104,6 +105,7 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Token(args) => token::run(context, args).await?,
         Command::User(args) => user::run(context, args).await?,
         Command::Backup(args) => backup::run(context, args).await?,
+        Command::Deny(args) => deny::run(context, args).await?,
         Command::Config(args) => config::run(context, args).await?,
         Command::Du => client.space_report().await?.show(*encoding),
         Command::Usage { name } => user::usage(context, name).await?,

@@ -1,4 +1,4 @@
-//! The text of `config` and of `peers invite`.
+//! The text of `config`, `deny` and `peers invite`.
 
 use super::Text;
 use super::text::one_line;
@@ -9,6 +9,13 @@ use serde_json::{Value, json};
 impl Text for cluster_types::admission::Invitation {
     fn text(&self) -> String {
         one_line(&self.command)
+    }
+}
+
+impl Text for cluster_types::denylist::DenylistReport {
+    fn text(&self) -> String {
+        let subscriptions = self.list.subscriptions.iter().map(|url| format!("# subscribed: {url}"));
+        self.list.rules.iter().cloned().chain(subscriptions).map(|line| one_line(&line)).collect()
     }
 }
 
@@ -45,8 +52,8 @@ pub(crate) fn value_line(setting: &Setting) -> String {
 }
 
 /// A line for each member whose values are not known.
-pub(crate) fn warnings(report: &SettingsReport) -> String {
-    report.unanswered.iter().map(|it| one_line(&format!("warning: peer {}: {}", name(it), bare(&it.value)))).collect()
+pub(crate) fn warnings(members: &[MemberValue]) -> String {
+    members.iter().map(|it| one_line(&format!("warning: peer {}: {}", name(it), bare(&it.value)))).collect()
 }
 
 fn origin(setting: &Setting) -> String {

@@ -9,6 +9,7 @@ mod crdt_cluster;
 mod ctl;
 mod ctl_input;
 mod ctl_users;
+mod denylist;
 mod disks;
 mod downloads;
 mod embedded;

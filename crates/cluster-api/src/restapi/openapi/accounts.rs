@@ -24,6 +24,8 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
         "key": text, "group": text, "value": {}, "is_secret": flag, "origin": {"enum": ["cluster", "peer", "default"]},
         "differs": members,
     }));
+    let texts = json!({"type": "array", "items": text});
+    schemas["Denylist"] = object(json!({"rules": texts, "subscriptions": texts, "unapplied": members}));
     schemas["Invitation"] = object(json!({"command": text, "address": text, "code": text, "expires_at": text}));
     schemas["Settings"] = object(json!({"settings": {"type": "array", "items": setting}, "unanswered": members}));
     let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});

@@ -48,6 +48,9 @@ fn row(route: Route) -> Row {
         Route::BackupRestore => ("Restore pins with their content from a backup", Lines("BackupReport")),
         Route::Users => ("List the users of the cluster", Array("User")),
         Route::Settings => ("List the settings of the cluster, and the members that differ", One("Settings")),
+        Route::Denylist => ("List the denylist of the cluster, and the members that do not obey it", One("Denylist")),
+        Route::DenylistAdd => ("Add rules or subscriptions to the denylist", One("Denylist")),
+        Route::DenylistRemove => ("Remove rules or subscriptions from the denylist", One("Denylist")),
         Route::Invite => ("Invite a machine", One("Invitation")),
         Route::Setting => ("Get one setting of the cluster", One("Settings")),
         Route::SettingsChange => ("Change settings at all peers", One("Settings")),
@@ -213,6 +216,11 @@ fn operation(route: Route, path: &str) -> Value {
         Route::PinList | Route::UnpinList => {
             operation["requestBody"] =
                 json!({"required": true, "content": content("text/plain", json!({"type": "string"}))});
+        }
+        Route::DenylistAdd | Route::DenylistRemove => {
+            let texts = json!({"type": "array", "items": {"type": "string"}});
+            let entries = json!({"type": "object", "properties": {"rules": texts, "subscriptions": texts}});
+            operation["requestBody"] = json!({"required": true, "content": content("application/json", entries)});
         }
         Route::SettingsChange => {
             let change =

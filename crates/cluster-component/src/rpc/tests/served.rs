@@ -12,6 +12,7 @@ use crate::tasks::TaskScope;
 use bytes::Bytes;
 use cluster_types::account::{Fact, RecordEdits, Records, Size};
 use cluster_types::admission::Standing;
+use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
@@ -244,6 +245,7 @@ component! {
     SharedSettings {}
     later settings(Option<String>) -> Answer<SettingsReport>;
     later change_settings(SettingsChange) -> Answer<SettingsReport>;
+    later change_denylist(Denylist, bool) -> Answer<DenylistReport>;
     later used_settings(PeerId) -> Answer<UsedValues>;
 }
 

@@ -1,0 +1,178 @@
+//! The denylist of the cluster: its rules, and the lists that it subscribes to. The last good download of each is kept in a file.
+
+use super::LIST_BYTES_MAX;
+use super::rules::{Rules, Verdict};
+use crate::node::Node;
+use bytes::Bytes;
+use cluster_component::config::Live;
+use cluster_component::file;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::{TaskScope, blocking};
+use cluster_transport::{Redirects, WebClient, web_tls};
+use cluster_types::denylist::Denylist;
+use futures::future::{join_all, select};
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::client::legacy::connect::HttpConnector;
+use parking_lot::RwLock;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+const DOWNLOADED_EVERY: Duration = Duration::from_secs(60 * 60);
+const RETRIED_AFTER: Duration = Duration::from_secs(60);
+const DOWNLOADED_WITHIN: Duration = Duration::from_secs(10 * 60);
+
+pub(crate) struct Shared {
+    rules: Live<Rules>,
+    urls: Live<BTreeSet<String>>,
+    folder: PathBuf,
+    downloads: RwLock<BTreeMap<String, Download>>,
+}
+
+#[derive(Default)]
+struct Download {
+    rules: Arc<Rules>,
+    /// Why the last attempt has failed.
+    failure: Option<String>,
+}
+
+/// Fails unless each entry is one rule, or the URL of a web server.
+pub(crate) fn check(entries: &Denylist) -> Result<(), String> {
+    for rule in &entries.rules {
+        let mut reason = "it is empty, or a comment".to_owned();
+        if Rules::parse(rule.as_bytes(), &mut |_, why| why.clone_into(&mut reason))?.count != 1 {
+            return Err(format!("invalid rule {rule:?}: {reason} (for the URL of a list, use --subscribe)"));
+        }
+    }
+    let is_valid = |url: &str| Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    entries
+        .subscriptions
+        .iter()
+        .find(|url| !is_valid(url))
+        .map_or(Ok(()), |url| Err(format!("{url:?} is no HTTP or HTTPS URL")))
+}
+
+impl Shared {
+    pub(crate) fn new(list: Live<Denylist>, folder: PathBuf) -> Self {
+        let rules = list.map(|list| {
+            // The entries have no order, so exceptions win.
+            let mut lines = Vec::from_iter(list.rules.iter().map(String::as_str));
+            lines.sort_by_key(|line| line.starts_with(['!', '+', '-']));
+            Rules::parse(lines.join("\n").as_bytes(), &mut |_, _| {}).unwrap_or_default()
+        });
+        Self { rules, urls: list.map(|list| list.subscriptions.clone()), folder, downloads: RwLock::default() }
+    }
+
+    pub(super) fn by_rules(&self, verdict: impl Fn(&Rules) -> Option<Verdict>) -> Option<(String, Verdict)> {
+        let rules = Some(self.rules.get()).filter(|rules| rules.count > 0)?;
+        verdict(&rules).map(|verdict| ("of the cluster".into(), verdict))
+    }
+
+    /// An exception in one of these lists does not count for the others.
+    pub(super) fn by_subscriptions(&self, verdict: impl Fn(&Rules) -> Option<Verdict>) -> Option<(String, Verdict)> {
+        let denial = |(url, download): (&String, &Download)| {
+            verdict(&download.rules).filter(|verdict| !verdict.allows).map(|verdict| (name_of(url), verdict))
+        };
+        self.downloads.read().iter().find_map(denial)
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let downloads = self.downloads.read();
+        let warning = |url: &String| match downloads.get(url) {
+            Some(Download { rules, failure }) => failure.as_ref().map(|failure| {
+                format!(
+                    "cannot update the denylist {}: {failure}; {} earlier rules stay in force",
+                    name_of(url),
+                    rules.count
+                )
+            }),
+            None => Some(format!("the denylist {} is not downloaded yet", name_of(url))),
+        };
+        self.urls.get().iter().filter_map(warning).collect()
+    }
+
+    fn path_of(&self, url: &str) -> PathBuf {
+        self.folder.join(data_encoding::HEXLOWER.encode(&Sha256::digest(url)))
+    }
+
+    /// Loads the files of new subscriptions, and removes those that have ended.
+    fn load(&self, urls: &BTreeSet<String>) {
+        let ended = Vec::from_iter(self.downloads.write().extract_if(.., |url, _| !urls.contains(url)));
+        ended.iter().for_each(|(url, _)| drop(std::fs::remove_file(self.path_of(url))));
+        for url in urls.iter().filter(|url| !self.downloads.read().contains_key(*url)) {
+            if let Some(rules) =
+                std::fs::File::open(self.path_of(url)).ok().and_then(|file| Rules::parse(file, &mut |_, _| {}).ok())
+            {
+                self.downloads.write().insert(url.clone(), Download { rules: Arc::new(rules), failure: None });
+            }
+        }
+    }
+
+    fn accept(&self, url: &str, text: &[u8]) -> Result<(), String> {
+        let rules = Rules::parse(text, &mut |_, _| {})?;
+        if rules.skipped > rules.count || text.trim_ascii().is_empty() {
+            return Err("the answer is empty, or most of its lines are invalid".into());
+        }
+        let _freed_without_the_lock =
+            self.downloads.write().insert(url.to_owned(), Download { rules: Arc::new(rules), failure: None });
+        let stored =
+            std::fs::create_dir_all(&self.folder).and_then(|()| file::replace(&self.path_of(url), text, file::PRIVATE));
+        stored.map_err(|error| format!("cannot store it: {error}"))
+    }
+}
+
+impl Node {
+    /// The stored lists count when this returns.
+    pub(crate) fn start_subscriptions(self: &Arc<Self>, tasks: &TaskScope) {
+        let Some(shared) = self.own.denied.shared.clone() else { return };
+        let mut urls = shared.urls.get();
+        blocking(|| shared.load(&urls));
+        let node = Arc::clone(self);
+        tasks.spawn_until_stopped("ipfs subscriptions", async move {
+            loop {
+                let downloading = async {
+                    join_all(urls.iter().map(|url| node.keep_downloading(&shared, url))).await;
+                    std::future::pending::<()>().await;
+                };
+                select(pin!(shared.urls.differs_from(&urls)), pin!(downloading)).await;
+                urls = shared.urls.get();
+                blocking(|| shared.load(&urls));
+            }
+        });
+    }
+
+    async fn keep_downloading(&self, shared: &Shared, url: &str) {
+        loop {
+            let text = in_time(&*self.clock, DOWNLOADED_WITHIN, download(url))
+                .await
+                .unwrap_or_else(|| Err("timed out".into()));
+            let failure = text.and_then(|text| blocking(|| shared.accept(url, &text))).err();
+            let pause = if failure.is_some() { RETRIED_AFTER } else { DOWNLOADED_EVERY };
+            shared.downloads.write().entry(url.to_owned()).or_default().failure = failure;
+            sleep(&*self.clock, pause).await;
+        }
+    }
+}
+
+async fn download(url: &str) -> Result<Bytes, String> {
+    let client = WebClient::<Empty<Bytes>>::new(HttpConnector::new(), web_tls);
+    let headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static("ipfs-cluster-embedded"))]);
+    let mut url = Url::parse(url).map_err(|error| error.to_string())?;
+    let response = client.get(&mut url, &headers, Redirects::Anywhere).await.map_err(|error| error.to_string())?;
+    if response.status() != StatusCode::OK {
+        return Err(format!("status {}", response.status()));
+    }
+    let body = Limited::new(response.into_body(), LIST_BYTES_MAX as usize).collect().await;
+    body.map(|body| body.to_bytes()).map_err(|error| format!("the answer is truncated, or larger than 1 GiB: {error}"))
+}
+
+/// Any other part of a URL can be a secret.
+fn name_of(url: &str) -> String {
+    format!("from {}", Url::parse(url).ok().as_ref().and_then(Url::host_str).unwrap_or_default())
+}

@@ -1,0 +1,62 @@
+//! The denylist of a cluster. Each entry is a record among the settings, so that changes at two peers never replace each other.
+//!
+//! ```text
+//! setting/deny/rule/RULE    setting/deny/url/URL
+//! ```
+
+use crate::Edit;
+use crate::account::Records;
+use crate::settings::MemberValue;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const RULE: &str = "setting/deny/rule/";
+const URL: &str = "setting/deny/url/";
+
+/// Entries of the list.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Denylist {
+    /// Lines in the compact denylist format.
+    pub rules: BTreeSet<String>,
+    /// The URLs of lists that each peer downloads.
+    pub subscriptions: BTreeSet<String>,
+}
+
+/// The list, and where it counts.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DenylistReport {
+    /// The list at this peer.
+    #[serde(flatten)]
+    pub list: Denylist,
+    /// The members that are not known to obey it, each with the reason.
+    pub unapplied: Vec<MemberValue>,
+}
+
+impl Denylist {
+    /// Reads its entries among these records.
+    #[must_use]
+    pub fn of(records: &Records) -> Self {
+        let below = |prefix| records.keys().filter_map(|key| Some(key.strip_prefix(prefix)?.to_owned())).collect();
+        Self { rules: below(RULE), subscriptions: below(URL) }
+    }
+
+    /// Its rules and its URLs.
+    pub fn entries(&self) -> impl Iterator<Item = &String> {
+        self.rules.iter().chain(&self.subscriptions)
+    }
+
+    /// The edits that add these entries, or remove them.
+    #[must_use]
+    pub fn edits(&self, adds: bool) -> Vec<Edit> {
+        let keys = self
+            .rules
+            .iter()
+            .map(|rule| format!("{RULE}{rule}"))
+            .chain(self.subscriptions.iter().map(|url| format!("{URL}{url}")));
+        keys.map(|key| Edit::Record(key, adds.then(|| vec![1]))).collect()
+    }
+}

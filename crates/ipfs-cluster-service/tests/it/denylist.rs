@@ -1,0 +1,69 @@
+//! The denylist of the cluster, changed at one real peer and obeyed at another.
+
+use crate::crdt_cluster::until;
+use crate::limits::{response, send};
+use crate::peer::{Peer, service};
+use crate::transfers::{add_at, cluster};
+use std::io::{BufRead, BufReader, Write};
+use std::sync::{Arc, Mutex};
+
+fn status(peer: &Peer, cid: &str) -> String {
+    response(send(&peer.api, &format!("GET /content/ipfs/{cid}"), "", 0))[9..12].to_owned()
+}
+
+fn deny(peer: &Peer, args: &[&str]) {
+    let run = peer.ctl(&[&["deny"], args].concat());
+    assert_eq!((run.code, run.stderr.as_str()), (0, ""), "{run:?}");
+}
+
+/// Returns the URL of a server that answers with this text.
+fn serve(text: Arc<Mutex<String>>) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
+    let url = format!("http://{}/list", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            let _peer_was_killed = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", text.lock().expect("a text"));
+        }
+    });
+    url
+}
+
+#[test]
+fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_nothing() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let cid = add_at(&peers[0], &places, b"content");
+    for wrong in [&["add", &cid, "nonsense"][..], &["add", &cid, "--subscribe=ftp://a"], &["add", "# a"], &["rm", &cid]]
+    {
+        assert_ne!(peers[0].ctl(&[&["deny"], wrong].concat()).code, 0, "{wrong:?}");
+    }
+    assert_eq!(status(&peers[1], &cid), "200");
+
+    deny(&peers[0], &["add", &cid]);
+
+    assert_eq!([status(&peers[1], &cid), peers[1].ctl(&["deny", "ls"]).stdout], ["410".to_owned(), format!("{cid}\n")]);
+    deny(&peers[1], &["rm", &cid]);
+    assert_eq!(status(&peers[0], &cid), "200");
+}
+
+#[test]
+fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an_exception() {
+    let (places, mut peers) = cluster(&[&service, &service], |_| {});
+    let cid = add_at(&peers[0], &places, b"content");
+    let text = Arc::new(Mutex::new(cid.clone()));
+    let url = serve(Arc::clone(&text));
+    deny(&peers[0], &["add", "--subscribe", &url]);
+    until(&peers[0], &["health"], |health| health.starts_with("ok"));
+    assert_eq!(status(&peers[1], &cid), "410");
+
+    *text.lock().expect("a text") = "<html>Bad Gateway".into();
+    peers[1].stop();
+    let again = peers[1].again();
+
+    until(&peers[0], &["health"], |health| health.contains("1 earlier rules stay in force"));
+    assert_eq!(status(&again, &cid), "410");
+    deny(&again, &["add", &format!("!{cid}")]);
+    assert_eq!(status(&peers[0], &cid), "200");
+    deny(&again, &["rm", "--subscribe", &url]);
+    until(&peers[0], &["health"], |health| health.starts_with("ok"));
+}
