@@ -108,7 +108,7 @@ fn read_value(variable: &str, path: &str) -> Result<String, ConfigError> {
     })
 }
 
-/// The text of a file, without a line end after the last line.
+/// The text of a file, without line ends after the last line.
 fn read_file(path: &Path) -> Result<String, String> {
     let unreadable = |e| format!("which cannot be read ({e})");
     let mut file = File::open(path).map_err(unreadable)?.take(FILE_BYTES_MAX + 1);
@@ -116,8 +116,7 @@ fn read_file(path: &Path) -> Result<String, String> {
     if file.limit() == 0 {
         return Err(format!("which is longer than {FILE_BYTES_MAX} bytes"));
     }
-    let line = text.strip_suffix('\n').unwrap_or(&text);
-    Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// The beginning of the names of a section's variables.

@@ -75,7 +75,7 @@ reports all errors in a file at once, with their lines; `config show` prints the
 
 Each variable has a second form with `_FILE` at its end, which names a file that holds the value, for secrets that are
 mounted or kept by a service manager: `CLUSTER_SECRET_FILE=/run/secrets/cluster`. This includes `CLUSTER_ID` and
-`CLUSTER_PRIVATEKEY`. One newline at the end of the file is ignored; setting both forms is an error.
+`CLUSTER_PRIVATEKEY`. Newlines at the end of the file are ignored; setting both forms is an error.
 `init` copies such values into `service.json`. `up` writes the paths instead, as `variable_files` at the top level. These files override
 their keys unless the variable is set, and the peer does not start if one is missing or empty. `up` copies only what comes from a pipe,
 the `private_key` of an API, and the peer's identity. To use a key of `service.json` again, remove its entry from `variable_files`.
