@@ -23,6 +23,9 @@ storage:
 # Whether the embedded node joins the public IPFS network, where everybody can read its content.
 public: false
 
+# Set this if IPv6 is the first or the only family of the pods. The gateway and the metrics then listen on it alone.
+ipv6: false
+
 gateway:
   # Whether the gateway needs a login. Kubo's has none, so it then listens only inside its pod.
   login: true
@@ -58,6 +61,7 @@ networkPolicy:
 # its default.
 env: {}
 
+# Without a limit of the memory, a peer admits as many clients as fit into its request.
 resources:
   requests: {cpu: 100m, memory: 512Mi}
 podAnnotations: {}

@@ -3,13 +3,16 @@
 set -eu
 set_name=${CLUSTER_PEERNAME%-*}
 # A pod gets another IP address when it is replaced, so the others must remember its name.
-export CLUSTER_ANNOUNCEMULTIADDRESS="${CLUSTER_ANNOUNCEMULTIADDRESS:-/dns4/$CLUSTER_PEERNAME.$DOMAIN/tcp/9096}"
+export CLUSTER_ANNOUNCEMULTIADDRESS="${CLUSTER_ANNOUNCEMULTIADDRESS:-/dns/$CLUSTER_PEERNAME.$DOMAIN/tcp/9096}"
+# Pods above their request are evicted first. The peer sizes its limits for this value, which Linux does not enforce.
+# shellcheck disable=SC3045 # The shell of the image has this option.
+[ -z "${MEMORY_KIB:-}" ] || ulimit -m "$MEMORY_KIB"
 
 # Prints the addresses of the members among the first five peers.
 find_members() {
     set --
     for number in 0 1 2 3 4; do
-        [ "$set_name-$number" = "$CLUSTER_PEERNAME" ] || set -- "$@" "/dns4/$set_name-$number.$DOMAIN/tcp/9096"
+        [ "$set_name-$number" = "$CLUSTER_PEERNAME" ] || set -- "$@" "/dns/$set_name-$number.$DOMAIN/tcp/9096"
     done
     ipfs-cluster-service find "$@" | paste -s -d , -
 }

@@ -1,15 +1,18 @@
 {{- $name := include "ipfs-cluster.name" . }}
+{{- /* The gateway and the metrics have only one address. */}}
+{{- $any := ternary "/ip6/::" "/ip4/0.0.0.0" (not (empty .Values.ipv6)) }}
+{{- $all := list "/ip4/0.0.0.0/tcp/PORT" (print $any "/tcp/PORT") | uniq | join "," }}
 {{- $env := dict
   "CLUSTER_SECRET_FILE" "/secrets/secret"
   "CLUSTER_RESTAPI_BASICAUTHCREDENTIALS_FILE" "/secrets/credentials"
   "CLUSTER_RESTAPI_LOGIN" "required"
   "CLUSTER_IPFSPROXY_LOGIN" "required"
   "CLUSTER_PINSVCAPI_LOGIN" "required"
-  "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS" "/ip4/0.0.0.0/tcp/9094"
-  "CLUSTER_IPFSPROXY_LISTENMULTIADDRESS" "/ip4/0.0.0.0/tcp/9095"
-  "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS" "/ip4/0.0.0.0/tcp/9097"
+  "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS" (replace "PORT" "9094" $all)
+  "CLUSTER_IPFSPROXY_LISTENMULTIADDRESS" (replace "PORT" "9095" $all)
+  "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS" (replace "PORT" "9097" $all)
   "CLUSTER_METRICS_ENABLESTATS" .Values.metrics.enabled
-  "CLUSTER_METRICS_PROMETHEUSENDPOINT" "/ip4/0.0.0.0/tcp/8888"
+  "CLUSTER_METRICS_PROMETHEUSENDPOINT" (print $any "/tcp/8888")
   "CLUSTER_MDNSINTERVAL" "0s"
   "CLUSTER_REPLICATIONFACTORMIN" .Values.replication.min
   "CLUSTER_REPLICATIONFACTORMAX" .Values.replication.max
@@ -18,9 +21,12 @@
 {{- if .Values.kubo.enabled }}
 {{- $_ := set $env "CLUSTER_IPFSHTTP_NODEMULTIADDRESS" "/ip4/127.0.0.1/tcp/5001" }}
 {{- else }}
-{{- $_ := set $env "CLUSTER_EMBEDDED_GATEWAYMULTIADDRESS" "/ip4/0.0.0.0/tcp/8080" }}
+{{- $_ := set $env "CLUSTER_EMBEDDED_GATEWAYMULTIADDRESS" (print $any "/tcp/8080") }}
 {{- $_ := set $env "CLUSTER_EMBEDDED_GATEWAYLOGIN" .Values.gateway.login }}
 {{- $_ := set $env "CLUSTER_EMBEDDED_SWARM_ENABLED" .Values.public }}
+{{- end }}
+{{- if .Values.ipv6 }}
+{{- $_ := set $env "CLUSTER_LISTENMULTIADDRESS" (replace "PORT" "9096" $all) }}
 {{- end }}
 {{- range $key, $value := .Values.env }}{{ $_ := set $env $key $value }}{{ end }}
 apiVersion: v1
@@ -75,6 +81,10 @@ spec:
             - name: CLUSTER_PEERNAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: DOMAIN, value: {{ include "ipfs-cluster.domain" . | quote }}}
+            {{- if and ((.Values.resources).requests).memory (not ((.Values.resources).limits).memory) }}
+            - name: MEMORY_KIB
+              valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1Ki}}
+            {{- end }}
             # For `kubectl exec … ipfs-cluster-ctl`.
             - name: CLUSTER_CREDENTIALS
               valueFrom: {secretKeyRef: {name: {{ include "ipfs-cluster.secret" . }}, key: credentials}}
@@ -115,7 +125,7 @@ spec:
           image: {{ quote .Values.kubo.image }}
           env:
             - {name: STORAGE_MAX, value: {{ quote .Values.kubo.storageMax }}}
-            - {name: GATEWAY_IP, value: {{ ternary "127.0.0.1" "0.0.0.0" .Values.gateway.login | quote }}}
+            - {name: GATEWAY_IP, value: {{ ternary "127.0.0.1" (base $any) .Values.gateway.login | quote }}}
           resources: {{ toJson .Values.kubo.resources }}
           securityContext:
             allowPrivilegeEscalation: false
