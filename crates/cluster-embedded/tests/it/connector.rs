@@ -4,8 +4,8 @@ use crate::support::{
     Made, bytes, disk_bytes, file, node, node_with, put, read, recursive, reopen, reopen_with, stream_of,
 };
 use async_trait::async_trait;
-use cluster_component::component::{Component, IpfsConnector, StateRead};
-use cluster_component::errors::{ConnectorError, NetError, StateError};
+use cluster_component::component::{Component, GcRoots, GcRootsPort, IpfsConnector, StateRead};
+use cluster_component::errors::{ClusterError, ConnectorError, NetError, StateError};
 use cluster_component::ports::{Block, BlockExchange};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
@@ -711,4 +711,45 @@ async fn a_replaced_version_stays_until_the_new_one_is_pinned() {
     made.node.pin(&recursive(new), None).await.expect("pinned");
 
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), before.len());
+}
+
+/// A peer without pins, and whether it has the latest settings.
+struct Settled(Mutex<bool>);
+
+#[async_trait]
+impl GcRoots for Settled {
+    fn roots(self: Arc<Self>) -> cluster_component::PageStream<Cid, ClusterError> {
+        futures::stream::empty().boxed()
+    }
+
+    async fn update_settings(&self) -> bool {
+        *self.0.lock()
+    }
+
+    async fn has_pinset_from(&self, _: cluster_types::Timestamp) -> Result<bool, ClusterError> {
+        Ok(true)
+    }
+}
+
+#[tokio::test]
+async fn a_grace_stays_until_the_peer_has_the_latest_settings() {
+    let peer = Arc::new(Settled(Mutex::new(false)));
+    let port = GcRootsPort::default();
+    port.bind(&(Arc::clone(&peer) as _));
+    let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port) };
+    let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
+    let Made { node, clock, folder: _folder, .. } = node_with(config, None, Some(wanted));
+    let (root, blocks) = file(&bytes(23, 900_000));
+    put(&node, &blocks).await;
+    node.pin(&recursive(root), None).await.expect("pinned");
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Component::start(Arc::clone(&node), &tasks).await.expect("started");
+
+    node.unpin(&root).await.expect("unpinned");
+
+    assert_eq!(hours_until_empty(&node, &clock, 100).await, None);
+    *peer.0.lock() = true;
+    assert!(hours_until_empty(&node, &clock, 10_000).await.is_some());
+    tasks.stop().await;
 }
