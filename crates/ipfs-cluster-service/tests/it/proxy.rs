@@ -632,3 +632,25 @@ fn proc_an_indirect_pin_is_listed_with_each_version_of_its_cid() {
 
     assert!(listed.len() == 2 && listed.iter().any(|row| row["Cid"] == TEXT), "{listed:?}");
 }
+
+#[test]
+fn proc_the_proxy_serves_tls() {
+    let home = tempfile::tempdir().expect("a folder");
+    crate::embedded::init(home.path());
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let file = home.path().join("both.pem");
+    std::fs::write(&file, made.cert.pem() + &made.key_pair.serialize_pem()).expect("written");
+    let port = crate::peer::free_port();
+    let mut program = crate::peer::service();
+    program.envs(["CERT", "KEY"].map(|part| (format!("CLUSTER_IPFSPROXY_SSL{part}FILE"), "both.pem")));
+    program.env("CLUSTER_IPFSPROXY_LISTENMULTIADDRESS", format!("/ip4/127.0.0.1/tcp/{port}"));
+    let _peer = crate::peer::Peer::start_by(program, home.path(), &[], "READY");
+
+    let answers = ["https", "http"].map(|scheme| {
+        let mut curl = std::process::Command::new("curl");
+        curl.args(["-sf", "-X", "POST", &format!("{scheme}://127.0.0.1:{port}/api/v0/version"), "--cacert"]).arg(&file);
+        crate::peer::CtlRun::of(&mut curl).stdout.contains("Version")
+    });
+
+    assert_eq!(answers, [true, false]);
+}
