@@ -100,8 +100,19 @@ impl Job {
     async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
+        if pin.kind != PinType::Data
+            && let Some(error) = self.sharded_error(&pin.cid, requests.as_ref())
+        {
+            return Err(error.to_owned());
+        }
         match requests {
-            _ if pin.kind != PinType::Data => Box::pin(self.finish_sharded(&pin, requests)).await,
+            Some(mut whole) if pin.kind == PinType::Meta && self.purpose == Purpose::Extend => {
+                whole.by_owner.retain(|_, request| request.kind == PinType::Data);
+                Box::pin(restore(&self.rpc, &pin, whole, self.purpose)).await
+            }
+            _ if pin.kind != PinType::Data => {
+                requests.unwrap_or_else(|| names_of_root(&pin)).lost_with_shards().map_or(Ok(()), Err)
+            }
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
             None if self.purpose == Purpose::Extend => {
                 // With a time, a pin that has copied the metadata of a version would be one.
@@ -121,21 +132,12 @@ impl Job {
         ))
     }
 
-    /// The outcome of a line whose sharded content was pinned before all other lines. It can also have requests for the whole.
-    async fn finish_sharded(&self, pin: &Pin, requests: Option<Requests>) -> Result<(), String> {
-        let extends = self.purpose == Purpose::Extend;
-        // Content that was extended in another form does not need this part.
-        let owners = requests.iter().flat_map(|all| all.by_owner.keys()).filter(|_| extends);
+    /// The error of a line of sharded content, which was pinned before all other lines. Content that was extended in another
+    /// form does not need its listed parts.
+    fn sharded_error(&self, cid: &Cid, requests: Option<&Requests>) -> Option<&str> {
+        let owners = requests.iter().flat_map(|all| all.by_owner.keys()).filter(|_| self.purpose == Purpose::Extend);
         let of_root = owners.filter_map(Owner::as_sharded).find_map(|(root, _)| self.sharded.get(&root));
-        let error = self.sharded.get(&pin.cid).or(of_root).map_or(WITHOUT_ROOT, String::as_str);
-        match requests {
-            _ if !error.is_empty() => Err(error.to_owned()),
-            Some(mut whole) if extends && pin.kind == PinType::Meta => {
-                whole.by_owner.retain(|_, request| request.kind == PinType::Data);
-                restore(&self.rpc, pin, whole, self.purpose).await
-            }
-            requests => requests.unwrap_or_else(|| names_of_root(pin)).lost_with_shards().map_or(Ok(()), Err),
-        }
+        Some(self.sharded.get(cid).or(of_root).map_or(WITHOUT_ROOT, String::as_str)).filter(|error| !error.is_empty())
     }
 
     /// The requests of a line that have not expired, if it has any, and the owners of the others.
