@@ -496,7 +496,7 @@ impl IpfsConnector for Embedded {
     }
 
     fn check_denylist(&self, entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
-        shared::check(entries).map_err(ConnectorError::Invalid)
+        shared::check(entries)
     }
 
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {

@@ -5,6 +5,7 @@ use super::rules::{Rules, Verdict};
 use crate::node::Node;
 use bytes::Bytes;
 use cluster_component::config::Live;
+use cluster_component::errors::ConnectorError;
 use cluster_component::file;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::{TaskScope, blocking};
@@ -39,15 +40,31 @@ pub(crate) struct Shared {
 struct Download {
     rules: Arc<Rules>,
     /// Why the last attempt has failed.
-    failure: Option<String>,
+    failure: Option<Failure>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{0}")]
+    Server(String),
+    #[error("the answer is no list: {0}")]
+    NoList(String),
+    #[error("its new rules count only until a restart, because they cannot be stored: {0}")]
+    Disk(#[from] std::io::Error),
 }
 
 /// Fails unless each entry is one rule, or the URL of a web server.
-pub(crate) fn check(entries: &Denylist) -> Result<(), String> {
+pub(crate) fn check(entries: &Denylist) -> Result<(), ConnectorError> {
     for rule in &entries.rules {
         let mut reason = "it is empty, or a comment".to_owned();
-        if Rules::parse(rule.as_bytes(), &mut |_, why| why.clone_into(&mut reason))?.count != 1 {
-            return Err(format!("invalid rule {rule:?}: {reason} (for the URL of a list, use --subscribe)"));
+        if Rules::parse(rule.as_bytes(), &mut |_, why| why.clone_into(&mut reason))
+            .map_err(ConnectorError::Invalid)?
+            .count
+            != 1
+        {
+            return Err(ConnectorError::Invalid(format!(
+                "invalid rule {rule:?}: {reason} (for the URL of a list, use --subscribe)"
+            )));
         }
     }
     let is_valid = |url: &str| Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
@@ -55,7 +72,7 @@ pub(crate) fn check(entries: &Denylist) -> Result<(), String> {
         .subscriptions
         .iter()
         .find(|url| !is_valid(url))
-        .map_or(Ok(()), |url| Err(format!("{url:?} is no HTTP or HTTPS URL")))
+        .map_or(Ok(()), |url| Err(ConnectorError::Invalid(format!("{url:?} is no HTTP or HTTPS URL"))))
 }
 
 impl Shared {
@@ -114,16 +131,16 @@ impl Shared {
         }
     }
 
-    fn accept(&self, url: &str, text: &[u8]) -> Result<(), String> {
-        let rules = Rules::parse(text, &mut |_, _| {})?;
+    fn accept(&self, url: &str, text: &[u8]) -> Result<(), Failure> {
+        let rules = Rules::parse(text, &mut |_, _| {}).map_err(Failure::NoList)?;
         if rules.skipped > rules.count || text.trim_ascii().is_empty() {
-            return Err("the answer is empty, or most of its lines are invalid".into());
+            return Err(Failure::NoList("it is empty, or most of its lines are invalid".into()));
         }
         let _freed_without_the_lock =
             self.downloads.write().insert(url.to_owned(), Download { rules: Arc::new(rules), failure: None });
         let stored =
             std::fs::create_dir_all(&self.folder).and_then(|()| file::replace(&self.path_of(url), text, file::PRIVATE));
-        stored.map_err(|error| format!("cannot store it: {error}"))
+        Ok(stored?)
     }
 }
 
@@ -151,7 +168,7 @@ impl Node {
         loop {
             let text = in_time(&*self.clock, DOWNLOADED_WITHIN, download(url))
                 .await
-                .unwrap_or_else(|| Err("timed out".into()));
+                .unwrap_or_else(|| Err(Failure::Server("timed out".into())));
             let failure = text.and_then(|text| blocking(|| shared.accept(url, &text))).err();
             let pause = if failure.is_some() { RETRIED_AFTER } else { DOWNLOADED_EVERY };
             shared.downloads.write().entry(url.to_owned()).or_default().failure = failure;
@@ -160,16 +177,20 @@ impl Node {
     }
 }
 
-async fn download(url: &str) -> Result<Bytes, String> {
+async fn download(url: &str) -> Result<Bytes, Failure> {
     let client = WebClient::<Empty<Bytes>>::new(HttpConnector::new(), web_tls);
     let headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static("ipfs-cluster-embedded"))]);
-    let mut url = Url::parse(url).map_err(|error| error.to_string())?;
-    let response = client.get(&mut url, &headers, Redirects::Anywhere).await.map_err(|error| error.to_string())?;
+    let mut url = Url::parse(url).map_err(|error| Failure::Server(error.to_string()))?;
+    let response = client
+        .get(&mut url, &headers, Redirects::Anywhere)
+        .await
+        .map_err(|error| Failure::Server(error.to_string()))?;
     if response.status() != StatusCode::OK {
-        return Err(format!("status {}", response.status()));
+        return Err(Failure::Server(format!("status {}", response.status())));
     }
     let body = Limited::new(response.into_body(), LIST_BYTES_MAX as usize).collect().await;
-    body.map(|body| body.to_bytes()).map_err(|error| format!("the answer is truncated, or larger than 1 GiB: {error}"))
+    body.map(|body| body.to_bytes())
+        .map_err(|error| Failure::NoList(format!("it is truncated, or larger than 1 GiB: {error}")))
 }
 
 /// Any other part of a URL can be a secret.
