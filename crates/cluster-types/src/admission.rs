@@ -68,6 +68,8 @@ impl RecordedTrust {
 pub struct Standing {
     /// Whether they ignore its changes, and give it no records.
     pub is_untrusted: bool,
+    /// Whether they have removed it for good.
+    pub is_expelled: bool,
     /// Whether they say that the cluster has users.
     pub has_users: bool,
     /// Whether it is still receiving the records that it has missed before its start.

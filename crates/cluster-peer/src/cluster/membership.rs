@@ -222,7 +222,7 @@ impl MainCluster {
             if matches!(self.parts.consensus.peers().await, Ok(peers) if !peers.contains(&me)) {
                 tracing::error!(
                     "this peer was removed from its cluster and stops. To join again, start it with --join and \
-                     the address of a member"
+                     the address of a member; after an invitation, with an empty folder"
                 );
                 self.drainer().forget();
                 self.removed.send_replace(true);

@@ -1,11 +1,15 @@
 //! What a peer that has started needs before it admits clients: the users and the settings that it has missed, and the trust of
-//! its *sponsors*, the members through which it has joined. No other peer can make it refuse its clients.
+//! the members.
+//!
+//! Trust need not be mutual, and a member can have missed an invitation. So only the refusal of a *sponsor* counts: a member through
+//! which this peer joins, one that has users which this peer has never got, or one that knows of its removal.
 
 use super::MainCluster;
 use cluster_component::component::{CatchUp, Leadership};
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
+use cluster_types::account::HAS_USERS;
 use cluster_types::admission::Standing;
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId};
@@ -51,9 +55,7 @@ enum Reply {
     Receiving {
         has_users: bool,
     },
-    Refused {
-        has_users: bool,
-    },
+    Refused(Standing),
     /// It has no records: it runs the reference, or is a follower.
     Unable,
     Silent,
@@ -80,7 +82,11 @@ impl MainCluster {
     async fn ask_leader(&self, inquiry: &mut Inquiry) {
         let consensus = &self.parts.consensus;
         let has_leader = || consensus.leadership() != Leadership::Electing;
-        let is_worth_waiting = has_leader() || inquiry.sponsors.is_none() && !self.running_members().await.is_empty();
+        let running = if inquiry.sponsors.is_none() { self.running_members().await } else { Vec::new() };
+        let replies = join_all(running.iter().map(|peer| self.ask_for_records(*peer))).await;
+        inquiry.standing.is_untrusted |=
+            replies.iter().any(|reply| matches!(reply, Reply::Refused(said) if said.is_expelled));
+        let is_worth_waiting = has_leader() || !running.is_empty();
         if is_worth_waiting && in_time(&*self.parts.clock, LED_WITHIN, consensus.wait_for_sync()).await == Some(Ok(()))
         {
             inquiry.received.insert(self.parts.rpc.me());
@@ -92,7 +98,7 @@ impl MainCluster {
 
     async fn ask_members(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) {
         let now = || self.parts.clock.now().mono;
-        let sponsors = match inquiry.sponsors.clone() {
+        let mut sponsors = match inquiry.sponsors.clone() {
             Some(sponsors) => sponsors,
             None => self.find_sponsors(inquiry, addresses).await,
         };
@@ -106,11 +112,19 @@ impl MainCluster {
         let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
         inquiry.standing.lacks_records = replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
         let before = inquiry.refusing.clone();
+        let has_users = blocking(|| self.state.record(HAS_USERS)).is_ok_and(|record| record.is_some());
         for (peer, reply) in asked.into_iter().zip(replies) {
+            if let Reply::Refused(said) = &reply
+                && (said.is_expelled || said.has_users && !has_users)
+            {
+                inquiry.standing.is_expelled |= said.is_expelled;
+                sponsors.insert(peer);
+            }
             inquiry.note(peer, &reply, sponsors.contains(&peer), now());
         }
         // One member that trusts this peer passes its changes on.
-        let is_trusted = !inquiry.received.is_disjoint(&sponsors);
+        let is_trusted =
+            !inquiry.standing.is_expelled && inquiry.received.iter().any(|peer| has_users || sponsors.contains(peer));
         inquiry.refusing.retain(|peer| !is_trusted && !self.parts.consensus.has_left(peer));
         inquiry.sponsors = Some(sponsors);
         if inquiry.refusing != before {
@@ -141,7 +155,7 @@ impl MainCluster {
         let rpc = self.parts.rpc.patient();
         let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
         let has_users = match in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await {
-            Some(Ok(standing)) if standing.is_untrusted => return Reply::Refused { has_users: standing.has_users },
+            Some(Ok(standing)) if standing.is_untrusted => return Reply::Refused(standing),
             Some(Ok(standing)) => standing.has_users,
             // An earlier build has records too.
             Some(Err(error)) if error.is_unknown_call() => false,
@@ -163,14 +177,14 @@ impl Inquiry {
     fn note(&mut self, peer: PeerId, reply: &Reply, is_sponsor: bool, now: Duration) {
         let due = match reply {
             Reply::Received | Reply::Unable => Duration::MAX,
-            Reply::Refused { .. } | Reply::Silent => now + ASKED_EVERY,
+            Reply::Refused(_) | Reply::Silent => now + ASKED_EVERY,
             Reply::Receiving { .. } => now,
         };
         self.due_at.insert(peer, due);
         match reply {
             Reply::Received => drop(self.received.insert(peer)),
             Reply::Receiving { has_users } => self.standing.has_users |= has_users,
-            Reply::Refused { has_users } if is_sponsor => {
+            Reply::Refused(Standing { has_users, .. }) if is_sponsor => {
                 self.refusing.insert(peer);
                 self.standing.has_users |= has_users;
             }

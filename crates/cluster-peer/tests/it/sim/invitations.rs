@@ -2,8 +2,9 @@
 
 use super::cluster::Cluster;
 use super::peer::{Peer, Setup, name_of, setup};
-use cluster_component::component::{Invitations as _, Members as _};
-use cluster_types::PeerId;
+use cluster_component::component::{Accounts as _, Invitations as _, Members as _, Pins as _};
+use cluster_types::account::HAS_USERS;
+use cluster_types::{PeerId, Pin};
 use std::time::Duration;
 
 /// Four peers whose files trust only the first two.
@@ -76,4 +77,37 @@ fn sim_no_merge_and_no_restart_undoes_the_end_of_trust() {
         assert_eq!([2, 3].map(|number| trust_in(&cluster, number)), [[false; 2], [true; 2]], "seed {seed}");
         assert!(cluster.is_removed(2), "seed {seed}");
     }
+}
+
+/// Whether a peer takes a pin from a client that an API has admitted.
+fn takes_pin(cluster: &Cluster, at: usize) -> bool {
+    cluster.ask(at, |c| async move {
+        c.await_records(Vec::new()).await;
+        c.pin(Pin::new(super::cluster::cid(1), Default::default())).await.is_ok()
+    })
+}
+
+#[test]
+fn a_peer_that_was_removed_while_it_was_down_takes_no_pin_after_its_start() {
+    let mut cluster = strict(1);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.run(60);
+    cluster.crash(2);
+    cluster.ask(0, |c| async move { c.peer_remove(name_of(2)).await }).expect("removed");
+
+    cluster.change(2, Peer::start);
+
+    assert!(!takes_pin(&cluster, 2));
+}
+
+#[test]
+fn a_peer_that_has_found_a_cluster_with_users_is_closed_until_that_trusts_it() {
+    let cluster = strict(1);
+    cluster.ask(0, |c| async move { c.edit_records(vec![(HAS_USERS.into(), Some(vec![1]))]).await }).expect("logged");
+
+    assert!(cluster.ask(2, |c| async move { c.await_records(Vec::new()).await }).has_users && !takes_pin(&cluster, 2));
+
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.run(10);
+    assert!(takes_pin(&cluster, 2));
 }
