@@ -2,7 +2,9 @@
 
 use self::NotAdmitted::{Refused, Unanswered};
 use crate::config::{Configuration, RaftConfig, Secret};
-use cluster_component::rpc::{Cluster, Rpc, Target};
+use crate::folder::Folder;
+use cluster_component::rpc::{Accounts, Cluster, Rpc, Target};
+use cluster_http::access::USERS_MARK;
 use cluster_transport::{Reception, VisitError};
 use cluster_types::{Multiaddr, PeerId};
 use futures::future::BoxFuture;
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct Membership {
     /// The secret of the cluster.
     pub secret: Secret,
+    has_users: bool,
     uses_raft: bool,
     cluster_name: String,
     trusted_peers: Vec<String>,
@@ -52,6 +55,14 @@ impl Membership {
         serde_json::from_str(&answer).map_err(|error| Refused(format!("invalid answer: {error}")))?
     }
 
+    /// Closes the ports of the peer if the cluster has users. It is trusted now, also if it reaches no member at its start.
+    ///
+    /// # Errors
+    /// When the folder cannot be written.
+    pub fn close_ports(&self, folder: &Folder) -> std::io::Result<()> {
+        if self.has_users { folder.write_private(&folder.path().join(USERS_MARK), "") } else { Ok(()) }
+    }
+
     /// Makes a new configuration that of a member.
     pub fn apply(self, configuration: &mut Configuration) {
         configuration.cluster.secret = self.secret;
@@ -75,6 +86,7 @@ impl Inviter {
         trusted_peers.dedup();
         let membership = Membership {
             secret: configuration.cluster.secret.clone(),
+            has_users: false,
             uses_raft: configuration.raft.is_some(),
             cluster_name: configuration.crdt.cluster_name.clone(),
             trusted_peers,
@@ -82,14 +94,20 @@ impl Inviter {
         Self { rpc, membership }
     }
 
-    async fn admit(&self, guest: PeerId, peer: &str) -> Result<&Membership, NotAdmitted> {
+    async fn admit(&self, guest: PeerId, peer: &str) -> Result<Membership, NotAdmitted> {
         // Anybody can send this, and decoding base58 takes the square of its length.
         let peer = Some(peer)
             .filter(|text| text.len() < 128)
             .and_then(|text| text.parse().ok())
             .ok_or_else(|| Refused("invalid peer ID".into()))?;
         match self.rpc.call::<Cluster::Admit>(Target::Local, (guest, peer)).await {
-            Ok(true) => Ok(&self.membership),
+            Ok(true) => {
+                let standing = self.rpc.call::<Accounts::StandingOf>(Target::Local, peer).await;
+                Ok(Membership {
+                    has_users: standing.map_err(|error| Refused(error.message))?.has_users,
+                    ..self.membership.clone()
+                })
+            }
             Ok(false) => Err(Unanswered(NOT_OPEN.into())),
             Err(error) => Err(Refused(error.message)),
         }

@@ -50,7 +50,8 @@ pub(super) fn claim(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(JOINING)?;
     match runtime.block_on(Membership::claim(member, code, me)) {
         Err(NotAdmitted::Unanswered(_)) if peer_id_of(member).is_some_and(|peer| known.contains(&peer)) => Ok(None),
-        claimed => claimed.map(Some).map_err(|error| Failure::of(format!("joining {member}"), error)),
+        Err(error) => Err(Failure::of(format!("joining {member}"), error)),
+        Ok(membership) => membership.close_ports(folder).doing(JOINING).map(|()| Some(membership)),
     }
 }
 

@@ -96,3 +96,17 @@ fn proc_a_machine_that_joins_without_trust_says_so_and_serves_nothing_until_it_i
     admin.until_ok(&second, &format!("pin rm --no-status {cid}"));
     eventually(|| Some(admin.ok(&first, "pin ls")).filter(|pins| !pins.is_empty()).map_or(Ok(()), Err));
 }
+
+#[test]
+fn proc_an_invited_machine_is_closed_although_it_has_never_met_a_member() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, founder) = Admin::found(&first, "crdt");
+    let in_the_way = second.up(&["--config", second.home.path().join("other").to_str().expect("a path"), "up"], "");
+    start(&second, &admin.ok(&first, "peers invite")).failure();
+    drop((founder, in_the_way));
+
+    let _up = second.up(&["up"], "");
+
+    assert!(format!("{:?}", second.run(ctl(), &["user", "add", "eve", "--role", "admin"])).contains("unauthorized"));
+}
