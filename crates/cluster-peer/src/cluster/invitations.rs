@@ -3,10 +3,12 @@
 
 use super::MainCluster;
 use async_trait::async_trait;
-use cluster_component::component::{Invitations, Leadership};
+use cluster_component::component::{Accounts as _, Invitations, Leadership};
 use cluster_component::errors::ClusterError;
+use cluster_component::rpc::Caller;
 use cluster_component::tasks::blocking;
 use cluster_types::PeerId;
+use cluster_types::account::{self, Records};
 use cluster_types::admission::RecordedTrust;
 use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
@@ -15,17 +17,27 @@ use std::time::Duration;
 /// The most open invitations. A cluster has at most so many members.
 const GUESTS_MAX: usize = 1_000;
 
+/// An open invitation.
+pub(super) struct Expected {
+    until: Duration,
+    /// The user who has made it, and their records then. It ends with their password or their role.
+    by: String,
+    account: Records,
+}
+
 #[async_trait]
 impl Invitations for MainCluster {
     async fn invite(&self, guest: PeerId, lifetime: Duration) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;
+        let by = Caller::current().unwrap_or_default().actor.user.clone();
+        let account = self.records(account::prefix(&by)).await?;
         let mut guests = self.expected_guests();
         if guests.len() >= GUESTS_MAX {
             return Err(ClusterError::Invalid(format!(
                 "{GUESTS_MAX} invitations are open: use them, or restart the peer"
             )));
         }
-        guests.insert(guest, self.parts.clock.now().mono.saturating_add(lifetime));
+        guests.insert(guest, Expected { until: self.parts.clock.now().mono.saturating_add(lifetime), by, account });
         Ok(())
     }
 
@@ -34,9 +46,12 @@ impl Invitations for MainCluster {
     }
 
     async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError> {
-        let Some(until) = self.expected_guests().remove(&guest) else { return Ok(false) };
+        let Some(expected) = self.expected_guests().remove(&guest) else { return Ok(false) };
+        if self.records(account::prefix(&expected.by)).await? != expected.account {
+            return Ok(false);
+        }
         if let Err(refusal) = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer)) {
-            self.expected_guests().insert(guest, until);
+            self.expected_guests().insert(guest, expected);
             return Err(refusal);
         }
         self.parts.consensus.log_edits([self.parts.rpc.me(), peer].map(RecordedTrust::give).into()).await?;
@@ -81,9 +96,9 @@ impl MainCluster {
         self.exchange_changes().await
     }
 
-    fn expected_guests(&self) -> MutexGuard<'_, BTreeMap<PeerId, Duration>> {
+    fn expected_guests(&self) -> MutexGuard<'_, BTreeMap<PeerId, Expected>> {
         let mut guests = self.guests.lock();
-        guests.retain(|_, until| *until > self.parts.clock.now().mono);
+        guests.retain(|_, expected| expected.until > self.parts.clock.now().mono);
         guests
     }
 }

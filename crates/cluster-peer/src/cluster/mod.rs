@@ -154,8 +154,7 @@ pub struct MainCluster {
     config: ClusterConfig,
     policy: Live<ClusterConfig>,
     loading_settings: Mutex<()>,
-    /// Until when each invitation is open.
-    guests: Mutex<BTreeMap<PeerId, Duration>>,
+    guests: Mutex<BTreeMap<PeerId, invitations::Expected>>,
     barrier: barrier::Barrier,
     inquiry: tokio::sync::Mutex<standing::Inquiry>,
     parts: Parts,

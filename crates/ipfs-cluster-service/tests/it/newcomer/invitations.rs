@@ -110,3 +110,15 @@ fn proc_an_invited_machine_is_closed_although_it_has_never_met_a_member() {
 
     assert!(format!("{:?}", second.run(ctl(), &["user", "add", "eve", "--role", "admin"])).contains("unauthorized"));
 }
+
+#[test]
+fn proc_an_invitation_ends_with_its_admin() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, _founder) = Admin::found(&first, "crdt");
+    let command = admin.ok(&first, "peers invite");
+
+    ["user add bob --role admin", "user rm ada"].iter().for_each(|line| drop(admin.ok(&first, line)));
+
+    assert!(start(&second, &command).failure().contains("has expired"));
+}
