@@ -22,7 +22,7 @@ table::routes! {
     Denylist: GET [Is("denylist")] ADMIN,
     DenylistAdd: POST [Is("denylist")] ADMIN,
     DenylistRemove: DELETE [Is("denylist")] ADMIN,
-    Invite: POST [Is("invitations")] ADMIN only [peer::INVITE],
+    Invite: POST [Is("invitations")] ADMIN takes [peer::INVITE],
     Users: GET [Is("users")] ADMIN,
     UserAdd: POST [Is("users"), Any] ADMIN,
     UserSet: PATCH [Is("users"), Any] ADMIN,
