@@ -150,7 +150,7 @@ impl Guard {
         need: Need,
     ) -> BoxFuture<'a, Result<Option<User>, Refused>> {
         Box::pin(async move {
-            let standing = self.users.standing().await?;
+            let standing = self.users.standing().await;
             if self.login != Login::Section {
                 self.users.look_for_any().await?;
             }
@@ -165,7 +165,7 @@ impl Guard {
             let user = self.log_in(from, header).await;
             if self.has_cluster_users() && !header.is_empty() && !user.as_ref().is_ok_and(|user| !user.is_of_cluster())
             {
-                check_records(standing)?;
+                check_records(standing?)?;
             }
             let user = user?;
             request.extensions.get::<LoggedUser>().iter().for_each(|logged| logged.set(user.caller().actor));
