@@ -1,11 +1,12 @@
-//! Lets a client find at this peer what another one has acknowledged. Writers wait for nobody: before a request that reads the
+//! Lets a client find at this peer what another one has acknowledged. New pins wait for nobody: before a request that reads the
 //! pinset, this peer catches up with the connected members.
 
 use super::MainCluster;
-use cluster_component::component::{CatchUp, Leadership};
-use cluster_component::errors::ConsensusError;
+use crate::pinlog::Change;
+use cluster_component::component::{Basis, CatchUp, Leadership};
+use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::ports::in_time;
-use cluster_types::PeerId;
+use cluster_types::{Cid, PeerId, Requests};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,47 +15,89 @@ use std::time::Duration;
 /// How long a round waits for a member. Reads must go on while one hangs.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a member is left out that was too slow, and one that does not know the question.
+/// The same for one that has just been too slow, and for how long.
+const SLOW_WITHIN: Duration = Duration::from_millis(250);
 const SLOW_FOR: Duration = Duration::from_secs(10);
+
+/// How long a member is left out that does not know the question.
 const UNABLE_FOR: Duration = Duration::from_secs(60);
 
 /// One round runs at a time, for all requests that came before it began.
 #[derive(Default)]
 pub(super) struct Barrier {
     begun: AtomicU64,
-    rounds: tokio::sync::Mutex<Rounds>,
+    finished: AtomicU64,
+    /// The members that get less time. Held during a round.
+    shorter: tokio::sync::Mutex<BTreeMap<PeerId, Patience>>,
 }
 
-#[derive(Default)]
-struct Rounds {
-    finished: u64,
-    left_out_until: BTreeMap<PeerId, Duration>,
+#[derive(Clone, Copy)]
+struct Patience {
+    limit: Duration,
+    until: Duration,
 }
 
 impl MainCluster {
     pub(super) async fn pass_barrier(&self) {
+        self.pass_round_after(self.barrier.begun.load(Ordering::SeqCst)).await;
+    }
+
+    /// The change for a pin or an upload. Only one that builds on existing requests waits, and only without a leader, which
+    /// would refuse it if these were outdated.
+    pub(super) async fn change_latest<T, F>(&self, cid: Cid, decide: impl Fn(Requests) -> F) -> Result<T, ClusterError>
+    where
+        F: Future<Output = Result<Change<T>, ClusterError>>,
+    {
+        let too_early = self.barrier.begun.load(Ordering::SeqCst);
+        let decide = &decide;
+        let decide = |mut requests: Requests| async move {
+            let can_be_outdated =
+                !requests.by_owner.is_empty() && self.parts.consensus.leadership() == Leadership::EveryPeer;
+            if can_be_outdated && Box::pin(self.pass_round_after(too_early)).await {
+                requests = self.stored_requests(cid).await?;
+            }
+            let basis = can_be_outdated.then(|| Basis::of(cid, &requests));
+            let mut change = decide(requests).await?;
+            basis.into_iter().for_each(|basis| change.add_basis(basis));
+            Ok(change)
+        };
+        self.pin_log.change(cid, decide).await
+    }
+
+    /// Returns false if there is nobody to wait for.
+    async fn pass_round_after(&self, too_early: u64) -> bool {
         // No client changes the pinset through a follower, and a cluster can have thousands.
         if self.config.follower_mode || self.parts.network.connected().is_empty() {
-            return;
+            return false;
         }
-        let too_early = self.barrier.begun.load(Ordering::SeqCst);
-        let mut rounds = self.barrier.rounds.lock().await;
-        if rounds.finished > too_early {
-            return;
+        if self.barrier.finished.load(Ordering::SeqCst) <= too_early {
+            let mut shorter = self.barrier.shorter.lock().await;
+            if self.barrier.finished.load(Ordering::SeqCst) <= too_early {
+                let number = self.barrier.begun.fetch_add(1, Ordering::SeqCst) + 1;
+                self.run_round(&mut shorter).await;
+                self.barrier.finished.store(number, Ordering::SeqCst);
+            }
         }
-        let number = self.barrier.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        true
+    }
+
+    async fn run_round(&self, shorter: &mut BTreeMap<PeerId, Patience>) {
         let now = || self.parts.clock.now().mono;
-        rounds.left_out_until.retain(|_, until| *until > now());
-        let ask = async |peer| match in_time(&*self.parts.clock, CAUGHT_UP_WITHIN, self.catch_up_from(peer)).await {
-            Some(Ok(CatchUp::Unsupported)) => Some((peer, now() + UNABLE_FOR)),
-            Some(_) => None,
-            None => Some((peer, now() + SLOW_FOR)),
+        shorter.retain(|_, patience| patience.until > now());
+        let ask = async |peer| {
+            let known = shorter.get(&peer).copied();
+            let limit = known.map_or(CAUGHT_UP_WITHIN, |known| known.limit);
+            let answer =
+                if limit.is_zero() { None } else { in_time(&*self.parts.clock, limit, self.catch_up_from(peer)).await };
+            match answer {
+                Some(Ok(CatchUp::Unsupported)) => {
+                    Some((peer, Patience { limit: Duration::ZERO, until: now() + UNABLE_FOR }))
+                }
+                Some(_) => None,
+                None => Some((peer, known.unwrap_or(Patience { limit: SLOW_WITHIN, until: now() + SLOW_FOR }))),
+            }
         };
-        let mut sources = self.sources_of_changes();
-        sources.retain(|peer| !rounds.left_out_until.contains_key(peer));
-        let left_out = join_all(sources.into_iter().map(ask)).await;
-        rounds.left_out_until.extend(left_out.into_iter().flatten());
-        rounds.finished = number;
+        *shorter = join_all(self.sources_of_changes().into_iter().map(ask)).await.into_iter().flatten().collect();
     }
 
     /// With a leader, the consensus of this peer stands for all members.

@@ -63,7 +63,7 @@ impl MainCluster {
             pin = follow::unfollowed(pin);
         }
         self.note_replacement(&pin, purpose).await?;
-        let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), purpose, requests)).await?;
+        let logged = self.change_latest(pin.cid, |requests| self.decide_pin(pin.clone(), purpose, requests)).await?;
         self.finish_pin(logged).await
     }
 

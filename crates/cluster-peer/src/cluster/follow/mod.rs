@@ -40,6 +40,7 @@ impl MainCluster {
             return self.log_pin(pin).await;
         };
         self.parts.consensus.wait_for_sync().await?;
+        self.pass_barrier().await;
         self.followed.complete().await?;
         let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
         let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;

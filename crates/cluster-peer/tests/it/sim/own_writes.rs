@@ -60,3 +60,18 @@ fn a_revocation_names_a_member_that_is_down_which_has_it_before_it_admits_anybod
         assert_eq!((standing.lacks_records, cluster.peers[2].consensus().state().record("token")), (false, Ok(None)));
     }
 }
+
+#[test]
+fn a_pin_that_is_made_again_at_another_peer_replaces_the_acknowledged_one() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    cluster.pin(0, 1);
+    for first in 0..3 {
+        cluster.run(5);
+        for (at, copies) in [(first, 2), ((first + 1) % 3, 1)] {
+            let pin = cluster_types::Pin::new(cid(1), super::cluster::copies(copies));
+            cluster.ask(at, |c| async move { c.pin(pin).await }).expect("pinned");
+        }
+        cluster.run(5);
+        assert_eq!(cluster.stored(0, 1).expect("pinned").options.replication_factor_max, 1);
+    }
+}
