@@ -1,21 +1,15 @@
-//! Tries the disk of the daemon. Kubo keeps its pins and its blocks apart, starts without the latter, and answers all other
+//! Tries the disk of the daemon for a health report. Kubo keeps its pins and its blocks apart, starts without the latter, and answers all other
 //! questions while their disk hangs or is not mounted.
 //!
 //! A disk that is empty, or in an older state, lacks the roots that were pinned last. So these are read, and one is replaced
-//! only after it was found next to its successors.
+//! only after it was found next to its successors. `roots` looks for all the others.
 
 use super::IpfsHttp;
 use super::pins::cid_of_pin;
-use super::verify::Stored;
 use cluster_component::errors::ConnectorError;
-use cluster_component::file;
-use cluster_component::ports::{in_time, sleep};
 use cluster_component::refusal::RefusalCause;
-use cluster_component::tasks::blocking;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
 /// How many pins of each type are listed for a sample.
 const LISTED_MAX: usize = 100;
@@ -23,14 +17,8 @@ const LISTED_MAX: usize = 100;
 /// How many roots are kept, and how many new ones. Some are soon unpinned, or were stored long before.
 const ROOTS_MAX: usize = 8;
 
-/// How often new roots are read. During a stream of pins, a state that is older by less than twice this can go unnoticed.
-const TRIED_EVERY: Duration = Duration::from_secs(10);
-
-/// The file in the peer's folder with the roots, as JSON.
-const FILE: &str = "latest-roots";
-
 /// A pin of the daemon. That of a shard is listed under another CID than that of its node.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq)]
 struct Root {
     cid: Cid,
     listed: String,
@@ -87,49 +75,11 @@ impl IpfsHttp {
         Ok(read.map(|found| self.replace_roots(&tried, found)).err().map(warning))
     }
 
-    /// Tries the disk after each start of the daemon, and after new pins. `health` reports the errors.
-    pub(super) async fn watch_disk(&self, first_after: Duration) {
-        let mut restarts = self.restarts.subscribe();
-        sleep(&*self.clock, first_after).await;
-        let mut is_due = true;
-        loop {
-            let has_failed = is_due && self.disk_warning().await.is_err();
-            let has_restarted = in_time(&*self.clock, TRIED_EVERY, restarts.changed()).await.is_some();
-            is_due = has_failed || has_restarted || !self.probe.roots.lock().new.is_empty();
-        }
-    }
-
-    /// Without the file, a sample takes their place.
-    pub(super) fn load_roots(&self) {
-        let bytes = self.folder.as_ref().and_then(|folder| blocking(|| std::fs::read(folder.join(FILE))).ok());
-        self.probe.roots.lock().found = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-    }
-
-    /// Call this when the peer stops.
-    pub(super) fn save_new_roots(&self) {
-        let has_new = !self.probe.roots.lock().new.is_empty();
-        if has_new && let Ok(_turn) = self.probe.has_failed.try_lock() {
-            self.save_roots();
-        }
-    }
-
-    fn save_roots(&self) {
-        let Some(path) = self.folder.as_ref().map(|folder| folder.join(FILE)) else { return };
-        let text = serde_json::json!(self.probe.all()).to_string();
-        if let Err(error) = blocking(|| file::replace(&path, text.as_bytes(), file::PRIVATE)) {
-            tracing::warn!(%error, "cannot write {}: after a restart, an older state of the daemon's disk can go unnoticed", path.display());
-        }
-    }
-
     fn replace_roots(&self, tried: &[Root], mut found: Vec<Root>) {
         keep_latest(&mut found);
         let mut roots = self.probe.roots.lock();
         roots.new.retain(|root| !tried.contains(root));
-        let has_changed = std::mem::replace(&mut roots.found, found) != roots.found;
-        drop(roots);
-        if has_changed {
-            self.save_roots();
-        }
+        roots.found = found;
     }
 
     /// Those that can be read, or else one that cannot although it is still pinned. A denied one shows nothing.
@@ -140,7 +90,7 @@ impl IpfsHttp {
                 Err(error) if error.refusal() == Some(RefusalCause::Blocked) => continue,
                 stored => stored?,
             };
-            if !matches!(stored, Stored::Missing | Stored::Corrupt | Stored::Unreadable(_)) {
+            if !stored.is_damage() {
                 found.retain(|other| other != root);
                 found.push(root.clone());
             } else if self.held_as(&root.listed, kind(root.is_direct)).await? != IpfsPinStatus::Unpinned {

@@ -10,6 +10,7 @@ mod gc_roots;
 mod import;
 mod pins;
 mod repair;
+mod roots;
 mod sample;
 mod shards;
 mod swarm;
@@ -247,14 +248,11 @@ impl IpfsHttp {
 #[async_trait]
 impl Component for IpfsHttp {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        self.load_roots();
         tasks.spawn_until_stopped("ipfshttp-watch", self.run());
         Ok(())
     }
 
-    async fn shutdown(&self) {
-        self.save_new_roots();
-    }
+    async fn shutdown(&self) {}
 }
 
 #[async_trait]

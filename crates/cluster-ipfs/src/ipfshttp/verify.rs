@@ -48,6 +48,11 @@ pub(super) enum Stored {
 }
 
 impl Stored {
+    /// Whether a pin that needs this block cannot be read.
+    pub(super) fn is_damage(&self) -> bool {
+        matches!(self, Self::Missing | Self::Corrupt | Self::Unreadable(_))
+    }
+
     pub(super) fn of(cid: &Cid, data: Bytes) -> Self {
         let matches = || dag::hash::verify(cid, &data);
         match if data.len() >= LARGE_BYTES { blocking(matches) } else { matches() } {
@@ -152,7 +157,7 @@ impl IpfsHttp {
     async fn cover_is_damaged(&self, pin: &Pin) -> Result<bool, ConnectorError> {
         let cover = if is_shard(&pin.cid, pin.max_depth) { self.cover_here(&pin.cid).await? } else { None };
         let Some(cover) = cover else { return Ok(false) };
-        Ok(matches!(self.stored(Cid(cover.list.cid)).await?, Stored::Missing | Stored::Corrupt | Stored::Unreadable(_))
+        Ok(self.stored(Cid(cover.list.cid)).await?.is_damage()
             && self.held_as(cover.root, "recursive").await? == IpfsPinStatus::Recursive)
     }
 }

@@ -225,5 +225,5 @@ fn proc_neither_a_later_pin_nor_a_restart_hides_an_older_state_of_the_disk_of_a_
     let peer = place.start();
     pin(&peer, &kubo, &[], b"later");
 
-    assert!(peer.ctl(&["health"]).stdout.contains(&format!("cannot read the root of its pin {lost}")));
+    until_damaged(&peer, &lost);
 }
