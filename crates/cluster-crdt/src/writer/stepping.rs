@@ -29,6 +29,8 @@ impl Writer {
             return;
         }
         let announcer = match event {
+            // Records say nothing about the pins that a peer has.
+            Event::Announced(_, ref announcement) if !announcement.has_pins() => None,
             Event::Announced(peer, _) | Event::Heads(peer, _) => Some(peer),
             _ => None,
         };

@@ -16,6 +16,14 @@ pub struct Announcement {
     pub(in crate::crdt) records: Option<Progress>,
 }
 
+impl Announcement {
+    /// Whether it is about the pins, and not only about the records.
+    #[must_use]
+    pub fn has_pins(&self) -> bool {
+        self.pins.is_some()
+    }
+}
+
 /// Which updates a peer has applied. It numbers the changes of its tips, so that it need not list all of them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(in crate::crdt) struct Progress {
