@@ -31,14 +31,16 @@ impl Caller {
         space: Space,
         orders: &Orders,
     ) -> Result<CatchUp, ConsensusError> {
-        let goal = match in_time(&*self.clock, ANSWER_MAX, self.goal_of(peer, space)).await {
-            Some(Ok(goal)) => Arc::new(goal),
+        let (goal, is_member) = match in_time(&*self.clock, ANSWER_MAX, self.goal_of(peer, space)).await {
+            // Clusters with one secret and two names must not get each other's changes.
+            Some(Ok((goal, Some(name)))) if name == self.cluster_name => (Arc::new(goal), true),
+            Some(Ok((goal, None))) => (Arc::new(goal), self.shared.heard.lock().contains(&peer)),
             Some(Err(error)) if error.is_unknown_call() => return Ok(CatchUp::Unsupported),
             _ => return Ok(CatchUp::Unanswered),
         };
         let reached = async {
             let mut pauses = PAUSES;
-            let mut announcement = Some(goal.announcement());
+            let mut announcement = is_member.then(|| goal.announcement());
             while !has_reached(orders, &goal).await? {
                 if let Some(announcement) = announcement.take() {
                     orders.send(Order::event(Event::Announced(peer, announcement))).await;
@@ -51,12 +53,16 @@ impl Caller {
         in_time(&*self.clock, REACHED_WITHIN, reached).await.ok_or_else(late)?
     }
 
-    async fn goal_of(&self, peer: PeerId, space: Space) -> Result<Goal, RpcError> {
+    /// Also returns the name of its cluster, if it says that.
+    async fn goal_of(&self, peer: PeerId, space: Space) -> Result<(Goal, Option<String>), RpcError> {
         let mut goal = Goal::new(space);
+        let mut name = None;
         while let Some(request) = goal.request() {
-            goal.add(self.call(peer, space, &request).await?);
+            let mut reply = self.call(peer, space, &request).await?;
+            name = reply.cluster_name.take();
+            goal.add(reply);
         }
-        Ok(goal)
+        Ok((goal, name))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sends the replica's requests to other peers, and passes their replies to the writer. Pins are open to all peers
 //! (`Consensus.PublicMessage`), and records only to trusted ones (`Consensus.Message`).
 
+use crate::shared::Shared;
 use crate::trust::Trusted;
 use crate::writer::{Order, Orders};
 use bytes::Bytes;
@@ -29,6 +30,8 @@ pub(crate) type Call = (PeerId, Space, Request);
 pub(crate) struct Caller {
     pub(crate) rpc: Rpc,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) cluster_name: String,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Caller {

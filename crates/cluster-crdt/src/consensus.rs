@@ -171,7 +171,9 @@ impl CrdtConsensus {
         let orders = self.serving.lock().clone().ok_or(ConsensusError::NotRunning)?;
         let (_slot, (reply, replied)) = (self.slots.acquire().await, oneshot::channel());
         orders.send(Order::Serve(space, Box::new(request), reply)).await;
-        Ok(replied.await.map_err(|_| ConsensusError::NotRunning)??.encode_to_vec().into())
+        let mut reply = replied.await.map_err(|_| ConsensusError::NotRunning)??;
+        reply.cluster_name = Some(self.config.cluster_name.clone());
+        Ok(reply.encode_to_vec().into())
     }
 
     fn settings(&self) -> Settings {
@@ -179,7 +181,12 @@ impl CrdtConsensus {
     }
 
     fn caller(&self) -> Caller {
-        Caller { rpc: self.parts.rpc.clone(), clock: Arc::clone(&self.parts.clock) }
+        Caller {
+            rpc: self.parts.rpc.clone(),
+            clock: Arc::clone(&self.parts.clock),
+            cluster_name: self.config.cluster_name.clone(),
+            shared: Arc::clone(&self.shared),
+        }
     }
 
     fn notes_topic(&self) -> Topic {

@@ -65,6 +65,7 @@ fn proc_a_new_peer_is_not_ready_and_gives_up_nothing_until_it_has_the_pinset() {
 
     // With another name, it hears no announcements.
     let mut peer = start_as("other", "waiting for the pinset");
+    assert_eq!(peer.ctl(&["pin", "ls"]).stdout, "", "nor does it fetch the pins for a client");
     peer.ctl(&["peers", "drain", &new.id]);
     let refused = peer.ctl(&["ipfs", "gc", "--local"]);
     assert!(refused.stdout.contains("the pinset is still being received"), "{refused:?}");

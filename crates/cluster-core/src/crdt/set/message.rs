@@ -161,6 +161,9 @@ pub struct Reply {
     pub(super) trimmed: Vec<Author>,
     #[prost(message, optional, tag = "4")]
     pub(super) page: Option<MergePage>,
+    /// The name of the peer's cluster. Earlier builds do not send it.
+    #[prost(string, optional, tag = "5")]
+    pub cluster_name: Option<String>,
 }
 
 /// A part of a peer's context, or of its rows.
