@@ -125,7 +125,7 @@ fn with_other_terms(name: &mut Name) -> Option<(Terms, Vec<Version>)> {
 }
 
 /// The versions that have missed the labels of the last start, with those labels. Sharded content has those of its root.
-fn relabelled(name: &Name) -> Vec<Pin> {
+pub(super) fn relabelled(name: &Name) -> Vec<Pin> {
     let latest = name.versions.first().filter(|_| !name.following.is_stopped());
     let Some(start) = latest.and_then(|latest| name.following.labels(&name.path, latest)) else { return Vec::new() };
     let is_late = |(pin, entry): &&(Pin, Followed)| {

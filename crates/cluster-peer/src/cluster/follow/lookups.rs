@@ -1,5 +1,6 @@
 //! Looks followed names up: pins the content that a name resolves to now. `retention` then unpins earlier versions.
 
+use super::late::relabelled;
 use super::name::Name;
 use crate::cluster::MainCluster;
 use crate::pinlog::Change;
@@ -121,7 +122,11 @@ fn next_version(name: &mut Name, cid: Cid, entry: Followed, made: Timestamp) -> 
         None => {}
     }
     match name.version(cid) {
-        Some((earlier, _)) if follow::is_exclusive(earlier) => follow::rolled_back(earlier, &pin),
+        Some((earlier, _)) if follow::is_exclusive(earlier) => {
+            // Otherwise labels that it has missed would pass for a client's choice.
+            let late = relabelled(name).into_iter().find(|late| late.cid == cid);
+            follow::rolled_back(late.as_ref().unwrap_or(earlier), &pin)
+        }
         _ => pin,
     }
 }

@@ -127,22 +127,28 @@ fn sim_an_import_does_not_undo_a_start_at_the_same_time() {
 
 #[test]
 fn versions_that_a_peer_makes_before_it_learns_of_a_start_get_its_labels() {
-    let cluster = Cluster::of(2, &setup(-1, -1));
-    point(&cluster, &[0, 1], 1);
-    cluster.ask(0, |c| async move { c.pin_path(PATH, options()).await }).expect("pinned");
-    cluster.run(5);
-    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1)]]);
-    point(&cluster, &[0, 1], 2);
-    let paid = PinOptions { name: "paid".into(), ..options() };
-    cluster.ask(1, |c| async move { c.pin_path(PATH, paid).await }).expect("pinned");
-    cluster.run(70);
-    point(&cluster, &[0], 3);
-    cluster.run(70);
+    for secs in (60..120).step_by(2) {
+        let cluster = Cluster::of(2, &setup(-1, -1));
+        point(&cluster, &[0, 1], 1);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options()).await }).expect("pinned");
+        cluster.run(5);
+        cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1)]]);
+        point(&cluster, &[0, 1], 2);
+        let paid = PinOptions { name: "paid".into(), ..options() };
+        cluster.ask(1, |c| async move { c.pin_path(PATH, paid).await }).expect("pinned");
+        cluster.run(70);
+        point(&cluster, &[0], 3);
+        cluster.run(secs);
 
-    cluster.net.heal();
-    cluster.run(400);
+        cluster.net.heal();
+        cluster.run(400);
 
-    assert_eq!([1, 2, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name), [PATH, "paid", "paid"]);
+        assert_eq!(
+            [1, 2, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name),
+            [PATH, "paid", "paid"],
+            "{secs}"
+        );
+    }
 }
 
 #[test]
