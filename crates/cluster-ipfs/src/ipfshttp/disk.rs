@@ -48,6 +48,13 @@ impl Probe {
         }
     }
 
+    /// Takes a root that was missing. New pins do not displace it.
+    pub(super) fn note_suspect(&self, cid: Cid, is_direct: bool) {
+        let mut roots = self.roots.lock();
+        roots.found.push(Root { cid, listed: cid.to_string(), is_direct });
+        keep_latest(&mut roots.found);
+    }
+
     fn all(&self) -> Vec<Root> {
         let roots = self.roots.lock();
         [&roots.found[..], &roots.new].concat()
@@ -79,7 +86,8 @@ impl IpfsHttp {
         keep_latest(&mut found);
         let mut roots = self.probe.roots.lock();
         roots.new.retain(|root| !tried.contains(root));
-        roots.found = found;
+        roots.found.retain(|root| !tried.contains(root));
+        roots.found.splice(..0, found);
     }
 
     /// Those that can be read, or else one that cannot although it is still pinned. A denied one shows nothing.

@@ -91,6 +91,8 @@ pub struct IpfsHttp {
     restarts: Sender<u64>,
     damaged: repair::Damaged,
     probe: disk::Probe,
+    /// Whether the pass over the [`roots`] has not ended since the start of this peer, or of the daemon.
+    are_roots_unknown: Sender<bool>,
     /// How often damaged blocks were found. Kubo has no index of the pins that need a block.
     findings: Sender<u64>,
     /// Held while the daemon scans its repository.
@@ -175,6 +177,7 @@ impl IpfsHttp {
             ready: Sender::new(false),
             restarts: Sender::new(0),
             probe: disk::Probe::default(),
+            are_roots_unknown: Sender::new(false),
             damaged: repair::Damaged::default(),
             findings: Sender::new(0),
             scanning: Mutex::default(),
@@ -393,6 +396,7 @@ impl IpfsConnector for IpfsHttp {
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.refused_checks().await;
         if warnings.is_empty() {
+            warnings.extend(self.roots_warning().await);
             let untried = |error| Some(format!("it is not known whether the IPFS daemon can read its disk: {error}"));
             warnings.extend(self.disk_warning().await.unwrap_or_else(untried));
         }

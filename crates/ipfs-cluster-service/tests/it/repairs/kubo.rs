@@ -225,5 +225,8 @@ fn proc_neither_a_later_pin_nor_a_restart_hides_an_older_state_of_the_disk_of_a_
     let peer = place.start();
     pin(&peer, &kubo, &[], b"later");
 
+    let health = peer.ctl(&["health"]).stdout;
+    assert!(!health.starts_with("ok"), "{health}");
+    until(&peer, &["health"], |health| health.contains("check that its disk is mounted"));
     until_damaged(&peer, &lost);
 }
