@@ -4,6 +4,7 @@
 //! raft_log   index, 8 bytes big-endian → entry
 //! raft_meta  "vote", "committed", "purged", "number" → the value of this name      (other rows: see `snapshot`)
 //!            "joins" → the identity of the cluster that adds this peer (see `identity`)
+//!            "replays" → whether this peer began without data, and has not reached its leader yet
 //!            "tracked" → empty: the index of the tracker belongs to this pinset
 //!            "anew" → empty; it exists while everything else is being removed, or a pinset imported
 //! ```
@@ -150,6 +151,15 @@ impl LogStore {
     /// Stores the cluster that has welcomed this peer. That is durable before any entry of its log is.
     pub(crate) fn set_joins(&self, cluster: Option<ClusterId>) -> Result<(), LogError> {
         self.write_meta("joins", &cluster)
+    }
+
+    /// Whether this peer began without data, and has not had all committed entries since.
+    pub(crate) fn replays(&self) -> Result<bool, LogError> {
+        Ok(self.meta("replays")?.unwrap_or(false))
+    }
+
+    pub(crate) fn set_replays(&self, replays: bool) -> Result<(), LogError> {
+        self.write_meta("replays", &replays)
     }
 
     /// The highest term of any entry or vote here.

@@ -12,7 +12,7 @@ use crate::snapshot::SnapshotFile;
 use crate::types::{Group, LogId, Member};
 use crate::wire::{Answer, Hello, Message};
 use cluster_component::errors::ConsensusError;
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -55,8 +55,17 @@ impl RaftConsensus {
                 if !(0..).zip(entries.iter().map(|entry| entry.log_id.index)).all(is_at) {
                     return Ok(refused(&"entries of the raft log are missing in the message"));
                 }
+                let last = entries.last().map(|entry| entry.log_id).or(prev_log_id);
                 let rpc = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
-                Answer::Append(running.engine.append_entries(rpc).await)
+                let answer = running.engine.append_entries(rpc).await;
+                if matches!(answer, Ok(AppendEntriesResponse::Success))
+                    && leader_commit.is_some()
+                    && last >= leader_commit
+                    && let Err(error) = self.set_replays(&running, false)
+                {
+                    return Ok(refused(&error));
+                }
+                Answer::Append(answer)
             }
             Message::Vote { vote, last_log_id, .. } => {
                 Answer::Vote(running.engine.vote(VoteRequest { vote, last_log_id }).await)
@@ -158,7 +167,10 @@ impl RaftConsensus {
     /// Returns why this peer refuses a message from a leader or a candidate, though the identities of the clusters do
     /// not differ; `None` if it accepts the message.
     fn objection(&self, running: &Running, message: &Message) -> Option<String> {
-        let is_alone = || running.engine.metrics().borrow().membership_config.voter_ids().eq([self.me()]);
+        let is_alone = || {
+            !self.replays.load(Ordering::SeqCst)
+                && running.engine.metrics().borrow().membership_config.voter_ids().eq([self.me()])
+        };
         match message {
             // The last member of a cluster cannot be removed.
             Message::Removed => return is_alone().then(|| "this peer is the only member of another cluster".into()),
@@ -399,6 +411,33 @@ mod tests {
             Answer::OtherCluster => false,
             _ => panic!("an unexpected answer"),
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_founder_that_has_lost_its_data_leads_only_after_it_has_reached_its_leader() {
+        let (store, tasks) = (Arc::new(MemoryStore::new()), TaskScope::new(Arc::new(TokioSpawn)));
+        let founding = |committed| {
+            let alone = openraft::Membership::new(vec![[Member::from(1)].into()], None);
+            let mut message = first_entry(2);
+            let Message::Append { entries, leader_commit, .. } = &mut message else { unreachable!() };
+            (entries[0].payload, *leader_commit) = (EntryPayload::Membership(alone), Some(committed));
+            message
+        };
+        let later = LogId::new(CommittedLeaderId::new(2, Member::from(2)), 500);
+        for (start, committed) in [later, later, LogId::default()].into_iter().enumerate() {
+            let consensus = peer(Arc::clone(&store), Member::from(2).peer().into_iter().collect());
+            Arc::clone(&consensus).start(&tasks).await.expect("started");
+            assert!(start > 0 || is_accepted(&consensus, Message::WelcomeTo(identity(2))).await);
+            tokio::time::sleep(Duration::from_secs(10)).await;
+
+            assert!(is_accepted(&consensus, founding(committed)).await);
+
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            let leads = leader(&consensus.running().expect("started").engine) == Some(consensus.me());
+            assert_eq!(leads, committed != later, "start {start}");
+            consensus.shutdown().await;
+        }
+        tasks.stop().await;
     }
 
     /// The leader of the cluster that a cleaned peer once belonged to still sends it entries.

@@ -12,7 +12,7 @@ use crate::runtime::sleep;
 use crate::types::{Engine, Member};
 use crate::wire::{Answer, Message, ask};
 use cluster_component::component::Consensus;
-use cluster_component::tasks::lock_blocking;
+use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_types::PeerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,7 +95,20 @@ impl RaftConsensus {
         let mut joins = lock_blocking(&self.joins);
         running.log.set_joins(cluster)?;
         *joins = cluster;
+        if running.log.state()?.last_log_id.is_none() {
+            self.set_replays(running, true)?;
+        }
         self.waits.store(false, Ordering::SeqCst);
+        Ok(())
+    }
+
+    pub(super) fn set_replays(&self, running: &Running, replays: bool) -> Result<(), LogError> {
+        if self.replays.load(Ordering::SeqCst) != replays {
+            running.log.set_replays(replays)?;
+            blocking(|| self.parts.store.sync())?;
+            self.replays.store(replays, Ordering::SeqCst);
+            running.engine.runtime_config().elect(!replays);
+        }
         Ok(())
     }
 

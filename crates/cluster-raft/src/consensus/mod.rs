@@ -85,6 +85,8 @@ pub struct RaftConsensus {
     /// lost its disk, and with it the votes and entries that it had confirmed. So it refuses Raft messages until a
     /// leader that no longer counts on those sends it a `Welcome`.
     waits: AtomicBool,
+    /// See [`LogStore::replays`]. It can have been the only member at that point of the log, so it is no candidate.
+    replays: AtomicBool,
     /// The cluster that has welcomed this peer. It counts until the pinset has an identity.
     joins: Mutex<Option<ClusterId>>,
     /// Why this peer is not in a cluster yet, if it is to found one with other members.
@@ -154,6 +156,7 @@ impl RaftConsensus {
             removed: AtomicBool::new(false),
             leaves: AtomicBool::new(false),
             waits: AtomicBool::new(false),
+            replays: AtomicBool::new(false),
             joins: Mutex::default(),
             not_founded: Mutex::default(),
             foreign: Mutex::default(),

@@ -33,10 +33,15 @@ impl RaftConsensus {
         let now = u64::try_from(self.parts.clock.now().wall.unix_nanos() / 1_000).unwrap_or(0);
         let number = log.first_number(now).map_err(|e| damaged(&e))?;
         let restored = log.state().map_err(|e| damaged(&e))?.last_log_id;
+        if restored.is_none() && machine.mark().applied.is_none() && log.replays().map_err(|e| damaged(&e))? {
+            log.set_replays(false).map_err(|e| failed(e.to_string()))?;
+        }
+        let replays = log.replays().map_err(|e| damaged(&e))?;
+        self.replays.store(replays, Ordering::SeqCst);
         let shared = SharedMachine::new(Arc::clone(&machine), Arc::clone(&log.disk));
         let engine = Engine::new(
             self.me(),
-            Arc::new(self.config.engine()),
+            Arc::new(openraft::Config { enable_elect: !replays, ..self.config.engine() }),
             Network {
                 courier: Arc::clone(&courier),
                 machine: Arc::clone(&machine),
