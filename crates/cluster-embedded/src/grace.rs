@@ -10,6 +10,10 @@ use std::time::Duration;
 /// How long an upload waits for its pin. That can take as long as a partition, or the repair of a disk.
 pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
+/// The row that stands for the graces of a lost datastore, and ends like them. Their roots are unknown, so it spares all
+/// blocks. It is empty until the node runs.
+pub(crate) const LOST_GRACES: &[u8] = Grace::Unpinned.prefix();
+
 /// The most rows that are removed with one write.
 const REMOVED_AT_ONCE: usize = 1_000;
 
@@ -23,7 +27,7 @@ pub(crate) enum Grace {
 }
 
 impl Grace {
-    fn prefix(self) -> &'static [u8] {
+    const fn prefix(self) -> &'static [u8] {
         match self {
             Self::Unpinned => b"unpinned/",
             Self::Uploaded => b"uploaded/",
@@ -60,6 +64,20 @@ impl Node {
         let mut batch = Batch::new();
         batch.put(Table::BlockMeta, Grace::Unpinned.key(root), self.stamp());
         Ok(self.own.datastore.write(batch)?)
+    }
+
+    /// Begins the time of [`LOST_GRACES`], if it has not begun.
+    pub(crate) fn begin_lost_graces(&self) -> Result<(), BlockError> {
+        if self.own.datastore.get(Table::BlockMeta, LOST_GRACES)?.is_some_and(|stamp| stamp.is_empty()) {
+            let mut batch = Batch::new();
+            batch.put(Table::BlockMeta, LOST_GRACES, self.stamp());
+            self.own.datastore.write(batch)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_lost_graces(&self) -> Result<bool, BlockError> {
+        Ok(self.own.datastore.get(Table::BlockMeta, LOST_GRACES)?.is_some())
     }
 
     /// Protects an upload durably, unless the pinset at this peer does that already.

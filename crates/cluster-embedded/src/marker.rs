@@ -64,10 +64,11 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore, others_have_bl
     std::fs::create_dir_all(&segments).map_err(|e| MarkerError::Io(name(&segments), e))?;
     let has_blocks = has_segments(&segments) || others_have_blocks;
     if (has_blocks || file.is_some()) && is_new(store)? {
+        let mut batch = Batch::new();
         if has_blocks {
+            batch.put(Table::BlockMeta, crate::grace::LOST_GRACES, Vec::new());
             cluster_component::pins_lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
         }
-        let mut batch = Batch::new();
         batch.put(Table::BlockMeta, ADOPTS, Vec::new());
         let _otherwise_it_counts_as_older = store.write(batch);
     }

@@ -3,6 +3,7 @@
 
 use crate::connector::Embedded;
 use crate::grace::Grace;
+use crate::node::Node;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, ConnectorError};
@@ -57,6 +58,7 @@ impl Embedded {
     /// Ends the graces that are over, also by the settings that other members have.
     async fn end_graces(&self) -> Result<(), ConnectorError> {
         let node = &self.node;
+        node.blocking(Node::begin_lost_graces).await?;
         if !node.blocking(|node| node.has_older_grace(Grace::Unpinned, *node.own.unpin_grace.get())).await? {
             return Ok(());
         }
@@ -81,7 +83,7 @@ impl Embedded {
         let changed = |left: &Left| left.unpins != unpins || held > left.bytes + most / GROWN_PART;
         let rested = |left: &Left| now() >= left.at + left.took * REST_FACTOR;
         let is_new = left.is_none_or(|left| refused(left) || changed(left) && rested(left));
-        if !is_high || !is_new {
+        if !is_high || !is_new || self.node.blocking(Node::has_lost_graces).await? {
             return Ok(None);
         }
         tracing::info!(bytes = held, of = most, "the embedded IPFS node is nearly full: collecting garbage");

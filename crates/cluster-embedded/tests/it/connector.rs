@@ -597,6 +597,21 @@ async fn automatic_collection_waits_a_day_after_an_unpin() {
 }
 
 #[tokio::test]
+async fn automatic_collection_waits_a_day_after_the_loss_of_the_graces() {
+    let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
+    let made = node_with(config.clone(), None, None);
+    put(&made.node, &file(&bytes(30, 880_000)).1).await;
+    let made = reopen_with(config, made.folder, Arc::new(cluster_datastore::MemoryStore::new()));
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
+
+    let hours = hours_until_empty(&made.node, &made.clock, 10_000).await.expect("collected");
+
+    assert!(hours >= 24, "after {hours} hours");
+    tasks.stop().await;
+}
+
+#[tokio::test]
 async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allows_it() {
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let made = node_with(config.clone(), None, None);
