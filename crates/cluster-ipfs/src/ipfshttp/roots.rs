@@ -64,6 +64,7 @@ impl IpfsHttp {
 
     /// Returns how many there are.
     async fn look_for_roots(&self) -> Result<u32, ClusterError> {
+        self.rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
         let has_started = *self.are_roots_unknown.borrow();
         // A tracker without an index on disk begins with all its copies queued.
         let statuses =
