@@ -109,10 +109,20 @@ impl IpfsHttp {
     /// Reads the note of a lost datastore for as long as it exists. Only a start writes one. `health` reports the errors.
     async fn watch_pins_lost(&self) {
         while let Some(folder) = &self.folder
-            && !matches!(pins_lost::time(folder).await, Ok(None))
+            && self.read_note_of_loss(folder).await
         {
             sleep(&*self.clock, ASK_INTERVAL).await;
         }
+    }
+
+    /// Returns whether it can exist. The known damage was in the datastore too, so all copies are checked once they are back.
+    pub(super) async fn read_note_of_loss(&self, folder: &std::path::Path) -> bool {
+        let mut has_note = self.has_note_of_loss.lock().await;
+        let Ok(time) = pins_lost::time(folder).await else { return true };
+        if std::mem::replace(&mut *has_note, time.is_some()) && !*has_note {
+            self.report_damaged_blocks();
+        }
+        *has_note
     }
 
     pub(super) async fn run(self: Arc<Self>) {

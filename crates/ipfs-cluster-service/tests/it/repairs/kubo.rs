@@ -230,3 +230,22 @@ fn proc_neither_a_later_pin_nor_a_restart_hides_an_older_state_of_the_disk_of_a_
     until(&peer, &["health"], |health| health.contains("check that its disk is mounted"));
     until_damaged(&peer, &lost);
 }
+
+#[test]
+fn proc_damage_at_a_kubo_is_found_again_after_the_loss_of_the_datastore() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, mut peer) = peer_of(&kubo, "720h");
+    let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
+    fs::write(kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf")), "rot").expect("written");
+    peer.stop();
+    let export = place.path().join("pins.json");
+    fs::write(&export, crate::state::export(place.path())).expect("written");
+    fs::remove_dir_all(place.path().join("fjall")).expect("removed");
+    let imported = crate::state::state(place.path(), &["import", "--force", export.to_str().expect("a path")]);
+    assert!(imported.status.success(), "{imported:?}");
+
+    let peer = place.start();
+
+    until(&peer, &["health"], |health| health.starts_with("critical"));
+    until_damaged(&peer, &cid);
+}
