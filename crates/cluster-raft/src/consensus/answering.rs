@@ -435,6 +435,7 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(10)).await;
             let leads = leader(&consensus.running().expect("started").engine) == Some(consensus.me());
             assert_eq!(leads, committed != later, "start {start}");
+            assert_eq!(consensus.is_catching_up(), !leads);
             consensus.shutdown().await;
         }
         tasks.stop().await;

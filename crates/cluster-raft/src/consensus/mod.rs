@@ -367,6 +367,10 @@ impl Consensus for RaftConsensus {
         "raft"
     }
 
+    fn is_catching_up(&self) -> bool {
+        self.waits.load(Ordering::SeqCst) || self.replays.load(Ordering::SeqCst)
+    }
+
     async fn ready(&self) -> Result<(), ConsensusError> {
         let running = self.running()?;
         // Order: a peer that has caught up is a member.
