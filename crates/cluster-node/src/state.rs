@@ -131,7 +131,9 @@ impl Offline {
     pub fn raft_home(&self, me: &PeerId) -> Result<Option<BTreeSet<PeerId>>, OfflineError> {
         let pinset = self.pinset()?;
         let members = &pinset.cluster().members;
-        let stays = members.contains(me) && (members.len() > 1 || !pinset.is_empty()?);
+        let stays = !cluster_raft::offline::replays(&self.store())?
+            && members.contains(me)
+            && (members.len() > 1 || !pinset.is_empty()?);
         Ok(stays.then(|| members.clone()))
     }
 
@@ -345,7 +347,8 @@ impl Offline {
     /// # Errors
     /// When the store cannot be read.
     pub fn awaits_pinset(&self) -> Result<bool, OfflineError> {
-        Ok(first_pinset::awaited(&*self.store)?.is_some_and(|members| !members.is_empty()))
+        let replays = self.raft.is_some() && cluster_raft::offline::replays(&self.store())?;
+        Ok(replays || first_pinset::awaited(&*self.store)?.is_some_and(|members| !members.is_empty()))
     }
 
     /// A damaged pinset can still be removed, because the user asked for it.

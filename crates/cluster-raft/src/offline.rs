@@ -69,6 +69,14 @@ fn catch_up(store: &Arc<dyn Datastore>, state: Arc<dyn State>) -> Result<(Machin
     Ok((machine, log))
 }
 
+/// Whether the peer began without data, and has only a part of the log of its cluster.
+///
+/// # Errors
+/// When the store cannot be read, or is damaged.
+pub fn replays(store: &Arc<dyn Datastore>) -> Result<bool, OfflineError> {
+    LogStore::new(Arc::clone(store)).replays().map_err(damaged)
+}
+
 fn damaged(error: impl std::error::Error) -> OfflineError {
     OfflineError::Damaged(error.to_string())
 }
