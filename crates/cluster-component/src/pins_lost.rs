@@ -73,11 +73,15 @@ pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), 
     on_file(&path, remove).await
 }
 
-/// The time of the loss, if it is noted. Call this regularly: it notices a clock that was set back to before that time.
+/// Whether there is a note of either kind. Call this regularly: it notices a clock that was set back to before the loss.
 ///
 /// # Errors
-/// When the file cannot be used.
-pub async fn time(folder: &Path) -> Result<Option<Timestamp>, ConnectorError> {
+/// When a file cannot be used.
+pub async fn is_noted(folder: &Path) -> Result<bool, ConnectorError> {
+    Ok(time(folder).await?.is_some() || on_file(&folder.join(PINS_OLDER), Path::try_exists).await?)
+}
+
+async fn time(folder: &Path) -> Result<Option<Timestamp>, ConnectorError> {
     on_file(&folder.join(PINS_LOST), read).await
 }
 

@@ -118,8 +118,8 @@ impl IpfsHttp {
     /// Returns whether it can exist. The known damage was in the datastore too, so all copies are checked once they are back.
     pub(super) async fn read_note_of_loss(&self, folder: &std::path::Path) -> bool {
         let mut has_note = self.has_note_of_loss.lock().await;
-        let Ok(time) = pins_lost::time(folder).await else { return true };
-        if std::mem::replace(&mut *has_note, time.is_some()) && !*has_note {
+        let Ok(is_noted) = pins_lost::is_noted(folder).await else { return true };
+        if std::mem::replace(&mut *has_note, is_noted) && !*has_note {
             self.report_damaged_blocks();
         }
         *has_note
