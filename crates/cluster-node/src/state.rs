@@ -296,12 +296,16 @@ impl Offline {
     }
 
     /// Prepares a raft peer that [is free](Self::raft_home) for another cluster: removes its single-member cluster,
-    /// which has no pins. State from an unfinished join is kept, and is completed when the peer joins.
+    /// which has no pins. State from an unfinished join is kept, and is completed when the peer joins. If it ends at a
+    /// time when the peer was a member, it goes into a backup instead.
     ///
     /// # Errors
     /// When the store fails.
     pub fn make_room(&self, me: &PeerId) -> Result<(), OfflineError> {
-        if self.pinset()?.cluster().members.contains(me) { self.remove() } else { Ok(()) }
+        if !self.pinset()?.cluster().members.contains(me) {
+            return Ok(());
+        }
+        if cluster_raft::offline::replays(&self.store())? { self.clean() } else { self.remove() }
     }
 
     fn remove(&self) -> Result<(), OfflineError> {
