@@ -1,7 +1,7 @@
 //! Recognizes a datastore in an older state, such as a snapshot. The embedded node also does that by its blocks, but a renewal
 //! writes none.
 //!
-//! A number grows after the pinset or a setting has changed. It is durable in the datastore first, and then in a file of the peer's folder. So
+//! A number grows after the pinset, a setting or the known damage has changed. It is durable in the datastore first, and then in a file of the peer's folder. So
 //! only a datastore that has lost changes is behind that file.
 
 use crate::choice::ConnectorChoice;
@@ -17,6 +17,7 @@ use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{file, pins_lost};
 use cluster_core::pinset::digest::of_pin;
+use cluster_peer::known_damage;
 use cluster_types::PinsetDigest;
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use std::fs::File;
@@ -73,6 +74,8 @@ impl Generation {
         let has_rows = |table| self.store.page(table, Bound::Unbounded, 1).map(|rows| !rows.is_empty());
         if row.is_some() || has_rows(Table::CrdtMeta)? || has_rows(Table::RaftMeta)? {
             self.note_older()?;
+        } else {
+            known_damage::note_forgotten(&*self.store)?;
         }
         ROW.set(&*self.store, Some(&(latest, digest)))
     }
@@ -86,6 +89,7 @@ impl Generation {
     pub(crate) fn advance(&self, state: &dyn StateRead) -> Result<(), StateError> {
         let mut digest = state.digest()?;
         state.records(Settings::PREFIX)?.iter().for_each(|(key, value)| digest.add(&of_pin(key.as_bytes(), value)));
+        known_damage::marked(&*self.store, None)?.iter().for_each(|cid| digest.add(&of_pin(&cid.sort_key(), &[])));
         let (mut number, recorded) = ROW.get(&*self.store)?.unwrap_or_default();
         if recorded != digest {
             number = number.saturating_add(1);
@@ -110,7 +114,9 @@ impl Generation {
 
     fn note_older(&self) -> Result<(), StoreError> {
         let noted = std::fs::create_dir_all(&self.notes).and_then(|()| pins_lost::note_older(&self.notes));
-        noted.map_err(|error| StoreError::Io(format!("cannot note that the datastore is in an older state: {error}")))
+        noted
+            .map_err(|error| StoreError::Io(format!("cannot note that the datastore is in an older state: {error}")))?;
+        known_damage::note_forgotten(&*self.store)
     }
 
     /// `None` if the file has no number.

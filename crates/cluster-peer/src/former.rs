@@ -10,6 +10,7 @@
 //!        "former-pin/" sort key  → empty: a pin, or a version that one replaces. Its stored blocks stay
 //! ```
 
+use crate::known_damage;
 use crate::placement::stored_members;
 use cluster_component::PAGE_MAX;
 use cluster_core::pinset::replaced::Replacements;
@@ -113,9 +114,18 @@ pub fn remember(
 /// # Errors
 /// When the store fails.
 pub fn remove_other_rows(store: &dyn Datastore) -> Result<(), StoreError> {
-    store.remove_range(Table::Peer, Bound::Unbounded, Bound::Excluded(KEYS[0]))?;
-    store.remove_range(Table::Peer, Bound::Included(KEYS[1]), Bound::Excluded(ended::KEYS[0]))?;
-    store.remove_range(Table::Peer, Bound::Included(ended::KEYS[1]), Bound::Unbounded)
+    let mut kept = [KEYS, ended::KEYS, known_damage::MARK_KEYS, known_damage::UNTRACED_KEYS];
+    kept.sort_unstable();
+    let mut from = Bound::Unbounded;
+    for [first, end] in kept {
+        store.remove_range(Table::Peer, from, Bound::Excluded(first))?;
+        from = Bound::Included(end);
+    }
+    store.remove_range(Table::Peer, from, Bound::Unbounded)
+}
+
+pub(crate) fn is_held(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreError> {
+    Ok(store.get(Table::Peer, &[List::Held.prefix(), &cid.sort_key()].concat())?.is_some())
 }
 
 pub(crate) fn replacements(store: &dyn Datastore) -> Result<BTreeSet<(Cid, Cid)>, StoreError> {

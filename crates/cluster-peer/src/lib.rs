@@ -26,6 +26,7 @@ pub mod former;
 mod health;
 pub mod informer;
 mod integrity;
+pub mod known_damage;
 pub mod monitor;
 mod pinlog;
 pub mod pintracker;

@@ -95,8 +95,6 @@ pub struct IpfsHttp {
     are_roots_unknown: Sender<bool>,
     /// How often damaged blocks were found. Kubo has no index of the pins that need a block.
     findings: Sender<u64>,
-    /// Whether the note of a lost datastore was there at the last look.
-    has_note_of_loss: tokio::sync::Mutex<bool>,
     /// Held while the daemon scans its repository.
     scanning: Mutex<Option<repair::Obstacle>>,
     /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were
@@ -182,7 +180,6 @@ impl IpfsHttp {
             are_roots_unknown: Sender::new(false),
             damaged: repair::Damaged::default(),
             findings: Sender::new(0),
-            has_note_of_loss: tokio::sync::Mutex::default(),
             scanning: Mutex::default(),
             collecting: RwLock::default(),
             turns: turns::Turns::default(),
@@ -409,10 +406,7 @@ impl IpfsConnector for IpfsHttp {
 
     async fn check_has_pins(&self) -> Result<(), ConnectorError> {
         let Some(folder) = &self.folder else { return Ok(()) };
-        self.read_note_of_loss(folder).await;
-        pins_lost::check(folder, self.gc_roots.as_ref()).await?;
-        self.read_note_of_loss(folder).await;
-        Ok(())
+        pins_lost::check(folder, self.gc_roots.as_ref()).await
     }
 
     fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {

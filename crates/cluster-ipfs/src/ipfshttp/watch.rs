@@ -109,20 +109,10 @@ impl IpfsHttp {
     /// Reads the note of a lost datastore for as long as it exists. Only a start writes one. `health` reports the errors.
     async fn watch_pins_lost(&self) {
         while let Some(folder) = &self.folder
-            && self.read_note_of_loss(folder).await
+            && !matches!(pins_lost::is_noted(folder).await, Ok(false))
         {
             sleep(&*self.clock, ASK_INTERVAL).await;
         }
-    }
-
-    /// Returns whether it can exist. The known damage was in the datastore too, so all copies are checked once they are back.
-    pub(super) async fn read_note_of_loss(&self, folder: &std::path::Path) -> bool {
-        let mut has_note = self.has_note_of_loss.lock().await;
-        let Ok(is_noted) = pins_lost::is_noted(folder).await else { return true };
-        if std::mem::replace(&mut *has_note, is_noted) && !*has_note {
-            self.report_damaged_blocks();
-        }
-        *has_note
     }
 
     pub(super) async fn run(self: Arc<Self>) {

@@ -1,25 +1,22 @@
 //! Checks a copy, and handles damage, whatever has noticed it: the pin becomes `pin_error`, and is repaired until a
 //! check finds it whole.
 //!
-//! Each damaged copy also has a row in the table `Peer`, because the index can be in memory only, and a connector need
+//! Each damaged copy also has a [mark](known_damage), because the index can be in memory only, and a connector need
 //! not remember damage.
 
 use super::Integrity;
-use bytes::Bytes;
+use crate::former;
+use crate::known_damage::{self, mark};
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::{ConnectorError, TrackerError};
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_core::tracker::machine::Event;
-use cluster_types::store::{Batch, DatastoreReadExt, StoreError, Table};
+use cluster_types::store::{Batch, StoreError, Table};
 use cluster_types::{Cid, Pin};
 use futures::StreamExt;
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
-
-/// The prefix of the rows in the table `Peer`. The sort key of the CID follows.
-const MARK: &[u8] = b"damaged/";
 
 /// The damage, if only the connector knows more.
 pub(crate) const NOTICED: &str = "blocks are missing, unreadable or do not match their CIDs";
@@ -30,10 +27,6 @@ pub(super) fn describe(verified: &Verified) -> String {
         1 => "1 block is missing, unreadable or does not match its CID".to_owned(),
         blocks => format!("{blocks} {NOTICED}"),
     }
-}
-
-fn mark(cid: &Cid) -> Vec<u8> {
-    [MARK, &cid.sort_key()].concat()
 }
 
 /// How copies are read. By default, at full speed, and each alone.
@@ -140,39 +133,42 @@ impl Integrity {
         Ok(index.own_pin(cid)?.is_some() || index.row(cid)?.is_some_and(|row| row.is_surplus()))
     }
 
-    /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer does not
-    /// hold any more.
+    /// Call this before any work begins.
+    pub(crate) fn count_marks(&self) -> Result<(), TrackerError> {
+        self.each_page_of_marks(|cids| {
+            self.metrics.unrepaired_copies.add(cids.len() as i64);
+            Ok(())
+        })
+    }
+
+    /// Queues the repairs that an earlier run has not finished, and removes the marks of copies that are gone. One from
+    /// before a cleanup or an import keeps its mark, because its pin can return.
     pub(crate) fn resume_repairs(&self) -> Result<(), TrackerError> {
-        self.each_page_of_marks(|keys| {
-            let (mut events, mut stale) = (Vec::new(), Batch::new());
-            for key in keys {
-                match Cid::from_sort_key(&key[MARK.len()..]) {
-                    Ok(cid) if self.has_copy(&cid)? => events.push(Event::Damaged(cid, NOTICED.to_owned())),
-                    _ => stale.delete(Table::Peer, key),
+        self.each_page_of_marks(|cids| {
+            let mut events = Vec::new();
+            for cid in cids {
+                if self.has_copy(&cid)? {
+                    events.push(Event::Damaged(cid, NOTICED.to_owned()));
+                } else if !former::is_held(&*self.durable, &cid)? {
+                    self.unmark(&cid)?;
                 }
             }
-            self.metrics.unrepaired_copies.add(events.len() as i64);
-            self.index()?.take(events)?;
-            Ok(self.durable.write(stale)?)
+            Ok(self.index()?.take(events)?)
         })
     }
 
     /// Ends the pauses of the repairs that have failed.
     fn retry_repairs(&self) -> Result<(), TrackerError> {
-        self.each_page_of_marks(|keys| {
-            let cids = keys.iter().filter_map(|key| Cid::from_sort_key(&key[MARK.len()..]).ok());
-            Ok(self.index()?.take(cids.map(Event::Recover).collect())?)
-        })
+        self.each_page_of_marks(|cids| Ok(self.index()?.take(cids.into_iter().map(Event::Recover).collect())?))
     }
 
-    fn each_page_of_marks(&self, visit: impl Fn(Vec<Bytes>) -> Result<(), TrackerError>) -> Result<(), TrackerError> {
-        let mut after = Bytes::from_static(MARK);
+    fn each_page_of_marks(&self, visit: impl Fn(Vec<Cid>) -> Result<(), TrackerError>) -> Result<(), TrackerError> {
+        let mut after = None;
         loop {
-            let rows = self.durable.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
-            let keys = Vec::from_iter(rows.into_iter().map(|(key, _)| key).take_while(|key| key.starts_with(MARK)));
-            let Some(last) = keys.last() else { return Ok(()) };
-            after = last.clone();
-            visit(keys)?;
+            let cids = known_damage::marked(&*self.durable, after.as_ref())?;
+            let Some(last) = cids.last() else { return Ok(()) };
+            after = Some(*last);
+            visit(cids)?;
         }
     }
 

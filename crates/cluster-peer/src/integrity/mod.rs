@@ -12,7 +12,7 @@ mod verifying;
 pub(crate) use damage::NOTICED;
 
 use crate::pintracker;
-use cluster_component::component::{IpfsConnector, StateRead};
+use cluster_component::component::{Consensus, IpfsConnector, StateRead};
 use cluster_component::config::Live;
 use cluster_component::errors::StateError;
 use cluster_component::metrics::Metrics;
@@ -56,6 +56,7 @@ pub(crate) struct Integrity {
     /// The tracker owns this.
     index: Weak<dyn Index>,
     connector: Arc<dyn IpfsConnector>,
+    consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     /// The peer's datastore, also if the index is in memory.
     durable: Arc<dyn Datastore>,
@@ -77,6 +78,7 @@ impl Integrity {
             me: parts.me,
             index,
             connector: Arc::clone(&parts.connector),
+            consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             durable,
             metrics: Arc::clone(&parts.metrics),

@@ -3,6 +3,8 @@
 
 use super::Integrity;
 use super::damage::Reading;
+use crate::first_pinset;
+use crate::known_damage::UNTRACED;
 use async_trait::async_trait;
 use cluster_component::PAGE_MAX;
 use cluster_component::backoff::Backoff;
@@ -27,9 +29,6 @@ use tokio::sync::Notify;
 
 const ROW: StoredValue<Stored> = StoredValue::new(Table::Peer, b"scrub");
 
-/// Whether the pins of damaged blocks are still being searched for.
-const UNTRACED: StoredValue<bool> = StoredValue::new(Table::Peer, b"untraced-damage");
-
 /// How often the position is stored.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
@@ -50,6 +49,9 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The search for the pins of damaged blocks reads as fast as a scrub with this interval.
 const TRACING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The pauses between two questions whether the pinset is back. One can read all of it.
+const PINSET_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The state of the scrub.
 #[derive(Debug, Default)]
@@ -141,6 +143,14 @@ impl Integrity {
                 tracing::warn!(%error, "cannot store whether all copies must be checked");
             }
         });
+    }
+
+    /// Whether the pinset names all copies that count.
+    async fn has_all_pins(&self) -> bool {
+        let awaited = blocking(|| first_pinset::awaited(&*self.durable));
+        awaited.is_ok_and(|members| members.is_none_or(|members| members.is_empty()))
+            && !self.consensus.is_catching_up()
+            && self.connector.check_has_pins().await.is_ok()
     }
 
     async fn trace_damage(&self) -> Result<(), ClusterError> {
@@ -315,23 +325,38 @@ impl Worker for RegularScrub {
     }
 }
 
-/// Checks all copies out of turn, whenever the connector cannot name the pins of damaged blocks.
+/// Checks all copies out of turn, whenever the connector cannot name the pins of damaged blocks, or marks were lost.
 struct DamageSearch(Arc<Integrity>);
 
 #[async_trait]
 impl Worker for DamageSearch {
     async fn wait(&mut self) {
-        self.0.scrub.untraced.notified().await;
+        let pinset_is_back = async {
+            let mut pauses = PINSET_PAUSES;
+            while !self.0.has_all_pins().await {
+                sleep(&*self.0.clock, pauses.next_pause()).await;
+            }
+        };
+        let is_unfinished = *lock_blocking(&self.0.scrub.findings) > 0;
+        // Order: a new finding does not wait for the pinset.
+        tokio::select! {
+            biased;
+            () = self.0.scrub.untraced.notified() => {}
+            () = pinset_is_back, if is_unfinished => {}
+        }
         // What is found together needs only one pass.
         sleep(&*self.0.clock, RETRY_AFTER).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
         self.0.scrub.untraced.notified().now_or_never();
-        tracing::info!("the IPFS daemon has damaged blocks: checking all copies of this peer");
+        tracing::info!("the IPFS daemon can have damaged blocks: checking all copies of this peer");
         let traced = *lock_blocking(&self.0.scrub.findings);
+        let has_all_pins = self.0.has_all_pins().await;
         self.0.trace_damage().await?;
-        self.0.count_findings(|findings| findings - traced);
+        if has_all_pins {
+            self.0.count_findings(|findings| findings - traced);
+        }
         Ok(Step::Done)
     }
 

@@ -14,7 +14,7 @@ use super::progress::Progresses;
 use super::rows::Rows;
 use super::share::OwnShare;
 use crate::census::AskPeer;
-use crate::integrity::Integrity;
+use crate::integrity::{Integrity, NOTICED};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
@@ -359,8 +359,11 @@ impl TrackerShell {
         let pin = pin.ok_or_else(|| WorkError::Postponed(UNPINNED_MEANWHILE.into()))?;
         let may_be_repair = self.driven().machine.may_be_repair(cid);
         let is_damaged = || Ok::<_, StoreError>(read(&self.driven().rows, cid)?.is_some_and(|row| row.is_damaged()));
-        let is_repair =
-            may_be_repair && (is_damaged().map_err(failure)? || self.integrity.is_marked(cid).map_err(failure)?);
+        let is_shown = may_be_repair && is_damaged().map_err(failure)?;
+        let is_repair = is_shown || self.integrity.is_marked(cid).map_err(failure)?;
+        if is_repair && !is_shown {
+            self.integrity.note_damage(&[*cid], NOTICED);
+        }
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
@@ -488,6 +491,7 @@ impl TrackerShell {
     }
 
     async fn start(self: Arc<Self>, tasks: &TaskScope) {
+        let _resuming_the_repairs_reports_it = blocking(|| self.integrity.count_marks());
         *self.tasks.lock() = Some(tasks.clone());
         if let Some(ended) = self.ended.lock().take() {
             tasks.spawn_until_stopped("tracker-work", Arc::clone(&self).follow_work(ended));

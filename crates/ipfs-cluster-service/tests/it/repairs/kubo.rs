@@ -249,3 +249,34 @@ fn proc_damage_at_a_kubo_is_found_again_after_the_loss_of_the_datastore() {
     until(&peer, &["health"], |health| health.starts_with("critical"));
     until_damaged(&peer, &cid);
 }
+
+#[test]
+fn proc_known_damage_at_a_kubo_outlives_a_cleanup_and_a_snapshot_from_before_it_was_found() {
+    for is_cleaned in [true, false] {
+        let Some(kubo) = RealKubo::start("none") else { return };
+        let (place, mut peer) = peer_of(&kubo, "720h");
+        let [datastore, older] = ["fjall", "snapshot"].map(|name| place.path().join(name));
+        let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
+        peer.stop();
+        assert!(
+            std::process::Command::new("cp").arg("-a").args([&datastore, &older]).status().expect("cp runs").success()
+        );
+        fs::write(kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf")), "rot").expect("written");
+        let mut peer = place.start();
+        assert_eq!(peer.ctl(&["verify", &cid]).code, 3);
+        until(&peer, &["health"], |health| !health.contains("is checking all its copies"));
+        peer.stop();
+
+        if is_cleaned {
+            assert!(crate::state::state(place.path(), &["cleanup", "--force"]).status.success());
+        } else {
+            fs::remove_dir_all(&datastore).and_then(|()| fs::rename(&older, &datastore)).expect("replaced");
+            crate::state::export(place.path());
+            fs::remove_file(place.path().join("pins-older")).expect("removed");
+        }
+        let peer = place.start();
+        peer.ctl(&["pin", "add", "--no-status", &cid]);
+
+        until_damaged(&peer, &cid);
+    }
+}

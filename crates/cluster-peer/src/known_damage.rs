@@ -1,0 +1,38 @@
+//! What a peer knows about damage at its daemon. That does not follow from the pinset, so it outlives a cleanup and an import.
+//!
+//! ```text
+//! peer   "damaged/" sort key  → empty: this copy is not whole
+//!        "untraced-damage"    → true while copies without such a mark can be damaged too
+//! ```
+
+use cluster_component::PAGE_MAX;
+use cluster_types::Cid;
+use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
+use std::ops::Bound;
+
+/// The rows of each kind are from the first key to before the second.
+pub(crate) const MARK_KEYS: [&[u8]; 2] = [b"damaged/", b"damaged0"];
+pub(crate) const UNTRACED_KEYS: [&[u8]; 2] = [b"untraced-damage", b"untraced-damagf"];
+
+pub(crate) const UNTRACED: StoredValue<bool> = StoredValue::new(Table::Peer, UNTRACED_KEYS[0]);
+
+/// Call this for a datastore that is new or older, and so can lack marks. The peer then checks all its copies.
+///
+/// # Errors
+/// When the store fails.
+pub fn note_forgotten(store: &dyn Datastore) -> Result<(), StoreError> {
+    UNTRACED.set(store, Some(&true)).and_then(|()| store.sync())
+}
+
+/// The next damaged copies after this one. There are none at the end.
+///
+/// # Errors
+/// When the store fails.
+pub fn marked(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
+    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(MARK_KEYS[0].to_vec(), mark)), PAGE_MAX)?;
+    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(MARK_KEYS[0])?).ok()).collect())
+}
+
+pub(crate) fn mark(cid: &Cid) -> Vec<u8> {
+    [MARK_KEYS[0], &cid.sort_key()].concat()
+}
