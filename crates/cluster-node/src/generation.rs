@@ -16,9 +16,12 @@ use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{file, pins_lost};
+use cluster_core::crdt::set::stored_updates;
 use cluster_core::pinset::digest::of_pin;
+use cluster_peer::first_pinset::LOST_UPDATES;
 use cluster_peer::known_damage;
 use cluster_types::PinsetDigest;
+use cluster_types::json::to_go_json;
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -29,6 +32,9 @@ use std::time::Duration;
 
 /// The file with the number, as text.
 const FILE: &str = "datastore.generation";
+
+/// The file with the [updates](stored_updates) of the CRDT at that number, as JSON.
+const UPDATES_FILE: &str = "datastore.updates";
 
 /// The number, and the pinset that has got it.
 const ROW: StoredValue<(u64, PinsetDigest)> = StoredValue::new(Table::Peer, b"generation");
@@ -75,6 +81,8 @@ impl Generation {
         if row.is_some() || has_rows(Table::CrdtMeta)? || has_rows(Table::RaftMeta)? {
             self.note_older()?;
         } else {
+            let updates = std::fs::read(self.folder.path().join(UPDATES_FILE)).unwrap_or_default();
+            LOST_UPDATES.set(&*self.store, serde_json::from_slice(&updates).ok().as_ref())?;
             known_damage::note_forgotten(&*self.store)?;
         }
         ROW.set(&*self.store, Some(&(latest, digest)))
@@ -98,7 +106,10 @@ impl Generation {
         if Some(number) <= self.latest()? {
             return Ok(());
         }
+        let updates = stored_updates(&*self.store)?;
         self.store.sync()?;
+        let path = self.folder.path().join(UPDATES_FILE);
+        let _the_number_must_grow_on_a_full_disk = file::replace(&path, &to_go_json(&updates), file::SHARED);
         self.write(number).map_err(|error| StoreError::Io(format!("cannot write {FILE}: {error}")).into())
     }
 

@@ -1,12 +1,16 @@
 //! Remembers that a crdt peer has begun without pins, and has no proof yet that it has the pinset of its cluster. So neither a
 //! pin, an import nor a restart with other addresses ends its wait.
 
+use cluster_core::crdt::set::stored_updates;
 use cluster_types::PeerId;
 use cluster_types::store::{Datastore, StoreError, StoredValue, Table};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The IDs of the members that can have the pinset.
 const AWAITED: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"pinset-awaited");
+
+/// The [updates](stored_updates) that a lost datastore had. No other member need have received them. An import takes their place.
+pub const LOST_UPDATES: StoredValue<BTreeMap<String, u64>> = StoredValue::new(Table::Peer, b"lost-updates");
 
 /// The members that can have the pinset. `None` if the peer does not wait for it.
 ///
@@ -26,4 +30,9 @@ pub(crate) fn set_awaited(store: &dyn Datastore, peers: Option<&BTreeSet<PeerId>
 /// When the store fails.
 pub fn begin(store: &dyn Datastore) -> Result<(), StoreError> {
     set_awaited(store, Some(&awaited(store)?.unwrap_or_default()))
+}
+
+pub(crate) fn has_lost_updates_again(store: &dyn Datastore) -> Result<bool, StoreError> {
+    let here = stored_updates(store)?;
+    Ok(LOST_UPDATES.get(store)?.iter().flatten().all(|(author, count)| here.get(author).unwrap_or(&0) >= count))
 }

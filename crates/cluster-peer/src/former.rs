@@ -10,8 +10,8 @@
 //!        "former-pin/" sort key  → empty: a pin, or a version that one replaces. Its stored blocks stay
 //! ```
 
-use crate::known_damage;
 use crate::placement::stored_members;
+use crate::{first_pinset, known_damage};
 use cluster_component::PAGE_MAX;
 use cluster_core::pinset::replaced::Replacements;
 use cluster_core::tracker::ended;
@@ -149,6 +149,7 @@ pub fn since(store: &dyn Datastore) -> Result<Option<Timestamp>, StoreError> {
 /// # Errors
 /// When the store fails.
 pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
+    first_pinset::LOST_UPDATES.set(store, None)?;
     KEPT.set(store, Some(&Timestamp::ZERO))
 }
 

@@ -1,6 +1,7 @@
 //! Garbage collection over all peers, and the release of content from before a cleanup or an import.
 
 use super::MainCluster;
+use crate::first_pinset;
 use crate::former::{self, List};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -156,6 +157,11 @@ impl MainCluster {
         let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
         // This peer has kept nothing, unless by an import.
         Ok(self.has_kept(Timestamp::ZERO)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
+    }
+
+    /// Without other members they cannot return, and the operator chooses what takes their place.
+    pub(super) fn has_lost_updates_again(&self) -> Result<bool, ClusterError> {
+        Ok(self.known_members().is_empty() || blocking(|| first_pinset::has_lost_updates_again(&*self.parts.store))?)
     }
 
     /// Whether each of these peers answers, and has the same pinset as this one.

@@ -395,6 +395,9 @@ impl GcRoots for MainCluster {
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
-        Ok(self.is_pinset_back(time).await? && self.has_changes_of_all().await? && !self.can_have_any_orphans().await?)
+        Ok(self.has_lost_updates_again()?
+            && self.is_pinset_back(time).await?
+            && self.has_changes_of_all().await?
+            && !self.can_have_any_orphans().await?)
     }
 }

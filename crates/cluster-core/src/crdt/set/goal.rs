@@ -3,6 +3,9 @@
 
 use super::message::{Announcement, LogQuestion, Progress, Question, Reply, Request, Tip};
 use super::{Author, Set, Space};
+use crate::crdt::draft::{all, decode};
+use crate::crdt::keys::part;
+use cluster_types::store::{DatastoreRead, StoreError};
 use std::collections::BTreeMap;
 
 /// Collects the tips of one set of another peer.
@@ -53,4 +56,13 @@ impl Set {
     pub(in crate::crdt) fn has_reached(&self, goal: &Goal) -> bool {
         !goal.tips.values().any(|tip| self.lacks(tip))
     }
+}
+
+/// How many updates of the pins a stored replica has, by their authors in hexadecimal digits.
+///
+/// # Errors
+/// When the store cannot be read, or a row is damaged.
+pub fn stored_updates(store: &dyn DatastoreRead) -> Result<BTreeMap<String, u64>, StoreError> {
+    let count = |tip: Tip| (format!("{:032x}", u128::from_be_bytes(tip.author.to_bytes())), tip.number);
+    all(store, &Space::Pins.key(part::TIP, &[]))?.into_iter().map(|(_, row)| decode(row).map(count)).collect()
 }

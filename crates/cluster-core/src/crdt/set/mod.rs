@@ -18,7 +18,7 @@ mod sources;
 mod step;
 
 pub use self::dot::{Author, Dot, Dots};
-pub use self::goal::Goal;
+pub use self::goal::{Goal, stored_updates};
 pub use self::row::{Addition, Row};
 pub(super) use self::row::{HEIGHT_MAX, value_of};
 pub(super) use self::step::{Changes, Step};
