@@ -123,7 +123,7 @@ impl Generation {
         })
     }
 
-    fn note_older(&self) -> Result<(), StoreError> {
+    pub(crate) fn note_older(&self) -> Result<(), StoreError> {
         let noted = std::fs::create_dir_all(&self.notes).and_then(|()| pins_lost::note_older(&self.notes));
         noted
             .map_err(|error| StoreError::Io(format!("cannot note that the datastore is in an older state: {error}")))?;

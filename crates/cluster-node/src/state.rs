@@ -3,7 +3,7 @@
 use crate::config::Configuration;
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
-use crate::generation;
+use crate::generation::{self, Generation};
 use crate::import::Checked;
 pub use crate::import::overrides::Overrides;
 use crate::ports::{SystemClock, SystemEntropy};
@@ -77,6 +77,7 @@ pub struct Offline {
     store: Arc<Store>,
     /// The state of raft. `None`: the consensus is crdt.
     raft: Option<RaftState>,
+    generation: Option<Generation>,
 }
 
 /// The state of a peer whose consensus is raft.
@@ -116,7 +117,8 @@ impl Offline {
             let keep = usize::try_from(raft.backups_rotate).unwrap_or(1);
             Ok(RaftState { state, backups: (folder.path().to_owned(), keep) })
         });
-        Ok(Self { raft: raft.transpose()?, store })
+        let generation = Generation::of(configuration, folder, Arc::clone(&store) as _);
+        Ok(Self { raft: raft.transpose()?, generation, store })
     }
 
     fn store(&self) -> Arc<dyn Datastore> {
@@ -131,9 +133,8 @@ impl Offline {
     pub fn raft_home(&self, me: &PeerId) -> Result<Option<BTreeSet<PeerId>>, OfflineError> {
         let pinset = self.pinset()?;
         let members = &pinset.cluster().members;
-        let stays = !cluster_raft::offline::replays(&self.store())?
-            && members.contains(me)
-            && (members.len() > 1 || !pinset.is_empty()?);
+        let stays =
+            !pinset.cluster().is_partial && members.contains(me) && (members.len() > 1 || !pinset.is_empty()?);
         Ok(stays.then(|| members.clone()))
     }
 
@@ -224,6 +225,10 @@ impl Offline {
         if checked.count == 0 && !was_empty {
             return Err(OfflineError::Empty);
         }
+        // The file can be its own export, with only that part.
+        if self.pinset().is_ok_and(|pinset| pinset.cluster().is_partial) {
+            self.generation.iter().try_for_each(Generation::note_older)?;
+        }
         self.forget_pinset()?;
         if self.raft.is_none() && was_empty {
             first_pinset::begin(&*self.store)?;
@@ -302,10 +307,11 @@ impl Offline {
     /// # Errors
     /// When the store fails.
     pub fn make_room(&self, me: &PeerId) -> Result<(), OfflineError> {
-        if !self.pinset()?.cluster().members.contains(me) {
+        let pinset = self.pinset()?;
+        if !pinset.cluster().members.contains(me) {
             return Ok(());
         }
-        if cluster_raft::offline::replays(&self.store())? { self.clean() } else { self.remove() }
+        if pinset.cluster().is_partial { self.clean() } else { self.remove() }
     }
 
     fn remove(&self) -> Result<(), OfflineError> {
@@ -351,8 +357,8 @@ impl Offline {
     /// # Errors
     /// When the store cannot be read.
     pub fn awaits_pinset(&self) -> Result<bool, OfflineError> {
-        let replays = self.raft.is_some() && cluster_raft::offline::replays(&self.store())?;
-        Ok(replays || first_pinset::awaited(&*self.store)?.is_some_and(|members| !members.is_empty()))
+        let is_partial = self.pinset()?.cluster().is_partial;
+        Ok(is_partial || first_pinset::awaited(&*self.store)?.is_some_and(|members| !members.is_empty()))
     }
 
     /// A damaged pinset can still be removed, because the user asked for it.
@@ -547,6 +553,30 @@ mod tests {
         assert_eq!(home_with(pin, &[other]), None, "it is not a member");
         assert_eq!(home_with(pin, &[me]), Some([me].into()));
         assert_eq!(home_with("", &[me, other]), Some([me, other].into()));
+    }
+
+    #[test]
+    fn a_part_of_a_raft_log_is_no_home_and_its_export_is_no_proof_for_a_collection() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let raft = Configuration { raft: Some(cluster_raft::RaftConfig::default()), ..Configuration::new() };
+        let open = || Offline::open(&raft, &Folder::new(temp.path())).expect("opened");
+        let me = PeerId::random();
+        let import = || {
+            open()
+                .import(&mut &br#"{"cid":"bafkqaaa"}"#[..], &Overrides::default(), &[me].into(), &mut |_, _| {})
+                .expect("imported");
+            temp.path().join("pins-older").exists()
+        };
+        assert!(!import());
+        let state = open();
+        let mut batch = Batch::new();
+        // The format, the checksum, and `true`.
+        batch.put(Table::RaftMeta, "replays", vec![1, 0x1f, 0xd5, 0xe9, 0x1e, 0xf5]);
+        state.store.write(batch).and_then(|()| state.store.sync()).expect("written");
+
+        assert_eq!((state.raft_home(&me).ok(), state.awaits_pinset().ok()), (Some(None), Some(true)));
+        drop(state);
+        assert!(import());
     }
 
     /// The next start must not unpin everything at the IPFS daemon before the peer has received a pinset from others.

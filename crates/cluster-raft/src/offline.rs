@@ -50,12 +50,14 @@ pub struct Cluster {
     pub members: BTreeSet<PeerId>,
     /// Its identity, if it has one yet.
     pub id: Option<ClusterId>,
+    /// Whether the peer began without data, and has only a part of the log.
+    pub is_partial: bool,
 }
 
 impl Cluster {
     fn of(mark: &Mark) -> Self {
         let members = mark.membership.voter_ids().filter_map(|member| member.peer()).collect();
-        Self { members, id: ClusterId::of(&mark.groups) }
+        Self { members, id: ClusterId::of(&mark.groups), is_partial: false }
     }
 }
 
@@ -67,14 +69,6 @@ fn catch_up(store: &Arc<dyn Datastore>, state: Arc<dyn State>) -> Result<(Machin
     log.check(machine.mark().applied).map_err(damaged)?;
     machine.catch_up(&log).map_err(damaged)?;
     Ok((machine, log))
-}
-
-/// Whether the peer began without data, and has only a part of the log of its cluster.
-///
-/// # Errors
-/// When the store cannot be read, or is damaged.
-pub fn replays(store: &Arc<dyn Datastore>) -> Result<bool, OfflineError> {
-    LogStore::new(Arc::clone(store)).replays().map_err(damaged)
 }
 
 fn damaged(error: impl std::error::Error) -> OfflineError {
@@ -115,7 +109,8 @@ impl Pinset {
         let later = edited(&**state, changes)?.into_iter();
         let later =
             later.map(|(cid, requests)| (cid.sort_key(), (!requests.by_owner.is_empty()).then(|| requests.into())));
-        Ok(Self { state: Arc::clone(state) as _, later: later.collect(), later_records, cluster: Cluster::of(&mark) })
+        let cluster = Cluster { is_partial: log.replays().map_err(damaged)?, ..Cluster::of(&mark) };
+        Ok(Self { state: Arc::clone(state) as _, later: later.collect(), later_records, cluster })
     }
 
     /// The cluster of this peer, according to the whole log.

@@ -316,6 +316,11 @@ impl RaftConsensus {
             format!("not in a cluster within {within}: {why}")
         } else if voters.is_empty() {
             format!("this peer was not added to a cluster within {within}: start it with --bootstrap")
+        } else if self.replays.load(Ordering::SeqCst) {
+            format!(
+                "no leader was reached within {within}, and this peer has received only a part of the pinset: start the \
+                 other members. If they are permanently lost, restore an export or a backup of theirs"
+            )
         } else {
             format!(
                 "no leader was elected within {within}: {needed} of the members {} must be running, have the \
