@@ -197,3 +197,25 @@ fn proc_a_replaced_version_stays_after_a_cleanup() {
 
     assert!(get(cluster.peer(0), &format!("/ipfs/{old}")) == cluster.files[0].content);
 }
+
+#[test]
+fn proc_the_content_of_a_pin_that_only_a_lost_datastore_had_is_not_collected() {
+    let mut cluster = Cluster::empty("crdt", 2);
+    cluster.add(vec![1]);
+    cluster.wait_until_pinned();
+    // A pin of the second of the loss would not count as one from before.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    cluster.stop(1);
+    cluster.add(vec![0]);
+    cluster.stop(0);
+    std::fs::remove_dir_all(cluster.folder(0).join("fjall")).expect("removed");
+    cluster.restart(1);
+    cluster.restart(0);
+    until(cluster.peer(0), &["verify", "--all"], |checked| checked.contains(" 0 damaged"));
+
+    assert!(cluster.peer(0).ctl(&["ipfs", "gc", "--local"]).stdout.contains("has lost its datastore"));
+
+    cluster.ctl(0, &["pin", "add", "--no-status", &cluster.files.last().expect("added").cid]);
+    std::fs::remove_file(cluster.folder(0).join("embedded/pins-lost")).expect("removed");
+    cluster.read_everything();
+}
