@@ -108,8 +108,13 @@ pub(super) async fn alerts(api: &RestApi) -> Answer {
 }
 
 /// For probes: returns 204 if this peer is ready, otherwise 503 with the reason.
-pub(super) async fn ready(api: &RestApi) -> Answer {
-    match api.rpc.call::<Cluster::Ready>(Target::Local, ()).await {
+pub(super) async fn ready(api: &RestApi, guard: &cluster_http::access::Guard) -> Answer {
+    let lacks_records = guard.lacks_records().await;
+    match api.rpc.call::<Cluster::Serves>(Target::Local, ()).await {
+        Ok(()) if lacks_records => answer::refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the users and the settings are still being received".to_owned(),
+        ),
         Ok(()) => answer::no_content(),
         // This is not logged as an error, because probes ask every few seconds.
         Err(waits) => answer::refusal(StatusCode::SERVICE_UNAVAILABLE, waits.message),

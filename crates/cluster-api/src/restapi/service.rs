@@ -181,7 +181,7 @@ impl RestApi {
             Route::ClusterHealth => peers::cluster_health(self).await,
             Route::Rebalance => peers::rebalance(self, &request).await,
             Route::RebalanceProgress => peers::rebalance_progress(self).await,
-            Route::Ready => peers::ready(self).await,
+            Route::Ready => peers::ready(self, &access.guard).await,
             Route::Page | Route::WebUi => dashboard::file("index.html"),
             Route::DashboardFile => dashboard::file(argument),
             Route::Session => dashboard::session(self, access, &request),

@@ -177,6 +177,14 @@ pub trait Reports: Send + Sync + 'static {
         self.check_ready()
     }
 
+    /// As [`check_ready`](Self::check_ready), and clients would not take a lack of the pinset for an empty one.
+    ///
+    /// # Errors
+    /// The text says what the peer is waiting for.
+    fn check_serving(&self) -> Result<(), ClusterError> {
+        self.check_ready()
+    }
+
     /// Returns when this peer has the changes that it has missed, as far as it can know. By default it does not wait.
     ///
     /// # Errors

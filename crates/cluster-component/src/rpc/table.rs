@@ -227,6 +227,8 @@ rpc_table! {
         Closed unary Ready (()) -> () = |c, ()| async move { c.reports.check_ready() };
         /// The same, and this peer has the whole pinset as far as it can know. The reference does not have it.
         Closed unary HasPinset (()) -> () = |c, ()| async move { c.reports.check_pinset() };
+        /// Whether a load balancer can send clients to this peer. The reference does not have it.
+        Closed unary Serves (()) -> () = |c, ()| async move { c.reports.check_serving() };
         /// Waits for the changes that this peer has missed.
         Closed unary CatchUp (()) -> () = for _pins |c, ()| c.reports.catch_up();
         /// The peers from which this one waits for its first pinset, with itself. The reference does not have it.

@@ -327,6 +327,12 @@ impl Reports for MainCluster {
         Ok(())
     }
 
+    fn check_serving(&self) -> Result<(), ClusterError> {
+        self.check_ready()?;
+        self.pin_log.check_trusted()?;
+        self.check_has_any_pinset()
+    }
+
     fn check_pinset(&self) -> Result<(), ClusterError> {
         self.check_ready()?;
         if self.lacks_pinset() { Err(ClusterError::NotReady(super::readiness::LACKS_PINSET)) } else { Ok(()) }

@@ -86,6 +86,13 @@ impl MainCluster {
         if is_awaited && self.lacks_pinset() { Err(ClusterError::NotReady(LACKS_PINSET)) } else { Ok(()) }
     }
 
+    /// Fails while this peer has no pins, and reaches none of the members that can have some.
+    pub(super) fn check_has_any_pinset(&self) -> Result<(), ClusterError> {
+        let connected = self.parts.network.connected();
+        let is_cut_off = self.awaited.lock().as_ref().is_some_and(|awaited| awaited.is_disjoint(&connected));
+        if is_cut_off && self.state.is_empty()? { self.check_first_pinset() } else { Ok(()) }
+    }
+
     /// Names the members that are down, if only they can have the pinset.
     pub(super) fn pinset_problem(&self) -> Option<Problem> {
         let awaited = self.awaited.lock().clone().filter(|_| *self.arrival.borrow() == Arrival::Unproven)?;

@@ -161,7 +161,8 @@ fn proc_new_peers_are_no_proof_for_each_other_while_the_member_with_the_pinset_i
     // Only the other one has the member's address, and only at its first start.
     places[1..].iter().for_each(|place| place.configure(&[], talkative));
     assert!(Peer::start_with(places[2].path(), &["--bootstrap", &addresses[0]]).stop().success());
-    let _other = places[2].start();
+    let other = places[2].start();
+    assert!(status_of(&other, "/health/ready").starts_with("HTTP/1.1 503"), "it has no pin, and reaches nobody");
     let one = Peer::start_with(places[1].path(), &["--bootstrap", &addresses[2]]);
     one.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]);
 
