@@ -23,7 +23,7 @@ use std::time::Duration;
 const AWAITED_MAX: usize = 64;
 
 /// The most peers that are asked. A public cluster has thousands.
-const ASKED_MAX: usize = 16;
+pub(super) const ASKED_MAX: usize = 16;
 
 /// A peer that does not answer in this time counts as down.
 const ANSWER_MAX: Duration = Duration::from_secs(3);

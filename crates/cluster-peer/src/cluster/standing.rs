@@ -2,9 +2,10 @@
 //! the members.
 //!
 //! Trust need not be mutual, and a member can have missed an invitation. So only the refusal of a *sponsor* counts: a member through
-//! which this peer joins, one that has users which this peer has never got, or one that knows of its removal.
+//! which this peer joins, one that has users which this peer has never got, one that knows of its removal, or one of a majority that refuses.
 
-use super::MainCluster;
+use super::readiness::ASKED_MAX;
+use super::{MainCluster, Parts};
 use cluster_component::component::{CatchUp, Leadership};
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts, RpcErrorKind, Target};
@@ -45,6 +46,8 @@ pub(super) struct Inquiry {
     /// The members whose records are here.
     received: BTreeSet<PeerId>,
     refusing: BTreeSet<PeerId>,
+    /// The connected peers that this one does not trust, and whether each answers like a member.
+    strangers: BTreeMap<PeerId, bool>,
     standing: Standing,
     /// A round counts for all callers that have waited for it.
     answered_at: Duration,
@@ -111,16 +114,23 @@ impl MainCluster {
         }
         let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
         inquiry.standing.lacks_records = replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
+        let refusals = replies.iter().filter(|reply| matches!(reply, Reply::Refused(_))).count();
+        let do_most_refuse = refusals * 2 > self.known_members().len() + 1;
         let before = inquiry.refusing.clone();
         let has_users = blocking(|| self.state.record(HAS_USERS)).is_ok_and(|record| record.is_some());
+        let does_any_trust =
+            !inquiry.received.is_empty() || replies.iter().any(|reply| matches!(reply, Reply::Received));
         for (peer, reply) in asked.into_iter().zip(replies) {
             if let Reply::Refused(said) = &reply
-                && (said.is_expelled || said.has_users && !has_users)
+                && (said.is_expelled || said.has_users && !has_users || do_most_refuse && !does_any_trust)
             {
                 inquiry.standing.is_expelled |= said.is_expelled;
                 sponsors.insert(peer);
             }
             inquiry.note(peer, &reply, sponsors.contains(&peer), now());
+        }
+        if has_users && inquiry.received.is_empty() {
+            inquiry.standing.lacks_records |= self.reaches_later_member(inquiry).await;
         }
         // One member that trusts this peer passes its changes on.
         let is_trusted =
@@ -137,6 +147,31 @@ impl MainCluster {
         }
         inquiry.standing.is_untrusted = !inquiry.refusing.is_empty();
         self.pin_log.set_untrusted(inquiry.standing.is_untrusted);
+    }
+
+    /// Whether a peer has users and trusts this one, which has missed its invitation. Its records cannot be taken, but those
+    /// here are outdated.
+    async fn reaches_later_member(&self, inquiry: &mut Inquiry) -> bool {
+        let Parts { network, consensus, clock, rpc, .. } = &self.parts;
+        let connected = network.connected();
+        let Ok(trust) = self.recorded_trust() else { return false };
+        // Only a member that is away can have invited it unnoticed.
+        let members = self.roster.voters().await.unwrap_or_default();
+        if members.iter().all(|member| *member == rpc.me() || connected.contains(member)) {
+            return false;
+        }
+        let is_stranger =
+            |peer: &PeerId| connected.contains(peer) && !consensus.trusts(peer) && !trust.ended.contains(peer);
+        inquiry.strangers.retain(|peer, _| is_stranger(peer));
+        let ask = async |peer| {
+            let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
+            let answer = in_time(&**clock, ANSWERED_WITHIN, asking).await;
+            (peer, matches!(answer, Some(Ok(Standing { has_users: true, is_untrusted: false, .. }))))
+        };
+        let new = connected.iter().filter(|peer| is_stranger(peer) && !inquiry.strangers.contains_key(peer));
+        let new = Vec::from_iter(new.copied().take(ASKED_MAX));
+        inquiry.strangers.extend(join_all(new.into_iter().map(ask)).await);
+        inquiry.strangers.values().any(|is_member| *is_member)
     }
 
     async fn find_sponsors(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) -> BTreeSet<PeerId> {

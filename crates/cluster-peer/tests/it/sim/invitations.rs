@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use super::peer::{Peer, Setup, name_of, setup};
-use cluster_component::component::{Accounts as _, Invitations as _, Members as _, Pins as _};
+use cluster_component::component::{Accounts as _, Invitations as _, Members as _, Pins as _, Reports as _};
 use cluster_types::account::HAS_USERS;
 use cluster_types::{PeerId, Pin};
 use std::time::Duration;
@@ -110,4 +110,32 @@ fn a_peer_that_has_found_a_cluster_with_users_is_closed_until_that_trusts_it() {
     assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
     cluster.run(10);
     assert!(takes_pin(&cluster, 2));
+}
+
+#[test]
+fn a_peer_that_most_members_do_not_trust_takes_no_pin_and_serves_nobody() {
+    let cluster = strict(1);
+
+    assert_eq!([0, 2].map(|at| takes_pin(&cluster, at)), [true, false]);
+    assert_eq!([0, 2].map(|at| cluster.ask(at, |c| async move { c.check_serving().is_ok() })), [true, false]);
+}
+
+#[test]
+fn a_peer_that_reaches_only_a_member_whose_invitation_it_has_missed_doubts_its_records() {
+    let mut cluster = strict(1);
+    let lacks_records =
+        |cluster: &Cluster| cluster.ask(1, |c| async move { c.await_records(Vec::new()).await }).lacks_records;
+    cluster.ask(0, |c| async move { c.edit_records(vec![(HAS_USERS.into(), Some(vec![1]))]).await }).expect("logged");
+    cluster.run(60);
+    cluster.crash(1);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.run(120);
+    cluster.crash(0);
+
+    cluster.change(1, Peer::start);
+    assert!(lacks_records(&cluster));
+
+    cluster.change(0, Peer::start);
+    cluster.run(30);
+    assert!(!lacks_records(&cluster));
 }
