@@ -10,6 +10,7 @@ use cluster_component::tasks::blocking;
 use cluster_types::PeerId;
 use cluster_types::account::{self, Records};
 use cluster_types::admission::RecordedTrust;
+use cluster_types::access::Actor;
 use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +21,8 @@ const GUESTS_MAX: usize = 1_000;
 /// An open invitation.
 pub(super) struct Expected {
     until: Duration,
-    /// The user who has made it, and their records then. It ends with their password or their role.
-    by: String,
+    /// The user who has made it, and their records then. It ends with their password, their role or their token.
+    by: Actor,
     account: Records,
 }
 
@@ -29,8 +30,8 @@ pub(super) struct Expected {
 impl Invitations for MainCluster {
     async fn invite(&self, guest: PeerId, lifetime: Duration) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;
-        let by = Caller::current().unwrap_or_default().actor.user.clone();
-        let account = self.records(account::prefix(&by)).await?;
+        let by = Caller::current().unwrap_or_default().actor.clone();
+        let account = self.records_of(&by).await?;
         let mut guests = self.expected_guests();
         if guests.len() >= GUESTS_MAX {
             return Err(ClusterError::Invalid(format!(
@@ -47,7 +48,7 @@ impl Invitations for MainCluster {
 
     async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError> {
         let Some(expected) = self.expected_guests().remove(&guest) else { return Ok(false) };
-        if self.records(account::prefix(&expected.by)).await? != expected.account {
+        if self.records_of(&expected.by).await? != expected.account {
             return Ok(false);
         }
         if let Err(refusal) = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer)) {
@@ -94,6 +95,14 @@ impl MainCluster {
         self.exchange_changes().await?;
         consensus.log_edits(vec![RecordedTrust::end(peer)]).await?;
         self.exchange_changes().await
+    }
+
+    async fn records_of(&self, actor: &Actor) -> Result<Records, ClusterError> {
+        let mut records = self.records(account::prefix(&actor.user)).await?;
+        if !actor.token.is_empty() {
+            records.extend(self.records(format!("{}{}", account::TOKENS, actor.token)).await?);
+        }
+        Ok(records)
     }
 
     fn expected_guests(&self) -> MutexGuard<'_, BTreeMap<PeerId, Expected>> {
