@@ -5,12 +5,12 @@ use crate::error::{Error, Result};
 use crate::job::{Job, Reports};
 use crate::source::Members;
 use crate::status::{ROW, Status};
-use crate::{create, location, manifest, prune, restore, schedule, verify};
+use crate::{create, listed, location, manifest, prune, restore, schedule, verify};
 use async_trait::async_trait;
-use cluster_component::component::{Adder, BackupReports, Backups, Component};
+use cluster_component::component::{Adder, Backups, Component, Started};
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::ports::Clock;
-use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
+use cluster_component::rpc::{Caller, Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_types::Timestamp;
 use cluster_types::backup::{BackupHealth, BackupOrder, BackupReport, BackupTotals};
@@ -176,7 +176,7 @@ impl Component for BackupComponent {
 }
 
 impl Backups for BackupComponent {
-    fn run(self: Arc<Self>, order: BackupOrder) -> Result<BackupReports, ClusterError> {
+    fn run(self: Arc<Self>, order: BackupOrder) -> Result<Started<BackupReport>, ClusterError> {
         if let BackupOrder::Prune { keep, .. } = order {
             self.keep(keep).map_err(|error| ClusterError::Invalid(error.to_string()))?;
         }
@@ -185,6 +185,8 @@ impl Backups for BackupComponent {
         let busy = "this peer is already making, verifying, pruning or restoring a backup (retry when that has ended)";
         let turn = Arc::clone(turns).try_acquire_owned().map_err(|_| ClusterError::Invalid(busy.into()))?;
         let (tx, mut rx) = mpsc::channel(REPORTS_AHEAD);
+        let listed =
+            listed::kind_of(&order).map(|kind| tasks.jobs().begin(self.parts.rpc.me(), kind, &self.parts.clock));
         let stopping = tasks.stopping();
         let job = move || {
             // A job can be dropped at any point, so both reasons to end come before it.
@@ -198,7 +200,15 @@ impl Backups for BackupComponent {
             });
         };
         tasks.clone().spawn("backup", async move { tasks.run_blocking(job).await.unwrap_or_default() });
-        Ok(stream::poll_fn(move |cx| rx.poll_recv(cx)).map(|report| report.map(|report| vec![report])).boxed())
+        let reports = stream::poll_fn(move |cx| rx.poll_recv(cx)).boxed();
+        let (shown, reports) = match listed {
+            Some(job) => {
+                job.progress().update(|job| job.user = Caller::current().unwrap_or_default().actor.user.clone());
+                (job.progress().get(), job.watch(reports, listed::counter()))
+            }
+            None => (Default::default(), reports),
+        };
+        Ok((shown, reports.map(|report| report.map(|report| vec![report])).boxed()))
     }
 
     fn health(&self) -> BackupHealth {

@@ -83,6 +83,7 @@ async fn read_pins(job: &Job, source: &impl Source, listed: &mut Table) -> Resul
             if !entry.cid().map_or(Ok(true), |cid| listed.insert(&cid.to_bytes(), Default::default()))? {
                 continue;
             }
+            job.expect_more(entry.cid().is_some().into());
             let is_root = matches!(&entry, StateEntry::Pin(pin) if pin.kind == PinType::Meta);
             if is_root { &sharded } else { &others }.add(&entry)?;
         }

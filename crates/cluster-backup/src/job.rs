@@ -30,6 +30,7 @@ pub(crate) struct Job {
     reports: Reports,
     is_accepted: Cell<bool>,
     totals: Cell<BackupTotals>,
+    expected_pins: Cell<u64>,
     /// The objects that were reported.
     damaged: RefCell<BTreeSet<String>>,
 }
@@ -43,6 +44,7 @@ impl Job {
             reports,
             is_accepted: Cell::new(false),
             totals: Cell::default(),
+            expected_pins: Cell::default(),
             damaged: RefCell::default(),
         }
     }
@@ -56,12 +58,20 @@ impl Job {
     /// Reports the totals regularly, once the order is [accepted](Self::accept).
     pub(crate) async fn report_progress(&self, clock: &dyn Clock) -> Infallible {
         let begun = clock.now().mono;
+        let mut pins = 0;
         loop {
             sleep(clock, PROGRESS_EVERY).await;
             if self.is_accepted.get() || clock.now().mono.saturating_sub(begun) >= SILENCE_MAX {
+                if std::mem::replace(&mut pins, self.expected_pins.get()) != pins {
+                    self.report(BackupReport::Expected { pins }).await;
+                }
                 self.report(BackupReport::Progress(self.totals())).await;
             }
         }
+    }
+
+    pub(crate) fn expect_more(&self, pins: u64) {
+        self.expected_pins.update(|expected| expected + pins);
     }
 
     pub(crate) fn totals(&self) -> BackupTotals {

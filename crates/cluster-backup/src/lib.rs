@@ -15,6 +15,7 @@ mod error;
 pub mod fuzzing;
 mod index;
 mod job;
+mod listed;
 mod location;
 mod manifest;
 mod pack;

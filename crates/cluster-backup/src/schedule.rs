@@ -72,13 +72,16 @@ async fn has_work(this: &BackupComponent) -> bool {
 
 /// Returns when the job has finished. `None`: it did not begin, because another one is running.
 async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Result<Option<BackupTotals>, ClusterError> {
-    let Ok(mut reports) = Arc::clone(this).run(order) else { return Ok(None) };
+    let Ok((_, mut reports)) = Arc::clone(this).run(order) else { return Ok(None) };
     let mut logged = 0;
-    loop {
-        let page = reports.try_next().await?.ok_or(ClusterError::NotReady("the job has ended without a result"))?;
+    let mut done = None;
+    while let Some(page) = reports.try_next().await? {
         for report in page {
             let problem = match report {
-                BackupReport::Done(totals) => return Ok(Some(totals)),
+                BackupReport::Done(totals) => {
+                    done = Some(totals);
+                    continue;
+                }
                 BackupReport::Pin { cid, error, .. } => format!("{cid}: {error}"),
                 BackupReport::Object { name, error } => format!("{name} {error}"),
                 _ => continue,
@@ -89,4 +92,5 @@ async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Result<Op
             }
         }
     }
+    done.map(Some).ok_or(ClusterError::NotReady("the job has ended without a result"))
 }

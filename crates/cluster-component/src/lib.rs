@@ -18,6 +18,7 @@ pub mod content;
 pub mod errors;
 pub mod file;
 pub mod ipfs_node;
+pub mod jobs;
 pub mod memory;
 pub mod metrics;
 pub mod pins_lost;

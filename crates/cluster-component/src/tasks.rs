@@ -1,6 +1,7 @@
 //! Starts the tasks of components, and waits for their end. A panic in one of them is reported, so that the peer stops
 //! instead of running on without that work.
 
+use crate::jobs::JobList;
 use crate::worker::Workers;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -108,6 +109,7 @@ pub struct TaskScope {
     /// The first panic in a task of the peer.
     panic: watch::Sender<Option<String>>,
     workers: Workers,
+    jobs: JobList,
 }
 
 #[derive(Default)]
@@ -157,10 +159,11 @@ impl TaskScope {
             running: Arc::default(),
             panic: watch::Sender::default(),
             workers: Workers::default(),
+            jobs: JobList::default(),
         }
     }
 
-    /// An empty scope of the same peer, which is stopped separately. It shares the panics and the workers.
+    /// An empty scope of the same peer, which is stopped separately. It shares the panics, the workers and the jobs.
     #[must_use]
     pub fn sibling(&self) -> Self {
         Self { token: CancellationToken::new(), running: Arc::default(), ..self.clone() }
@@ -220,6 +223,12 @@ impl TaskScope {
     #[must_use]
     pub fn workers(&self) -> &Workers {
         &self.workers
+    }
+
+    /// The jobs of the peer.
+    #[must_use]
+    pub fn jobs(&self) -> &JobList {
+        &self.jobs
     }
 
     fn counted(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {

@@ -48,6 +48,7 @@ pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestB
     };
     let (streamed, entries) = (params.stream_channels, Entries::new(&request, &params));
     let parts = entries.watch(multipart::parts(multipart::begun(body, &request.parts.headers).await, boundary));
+    let adder = cluster_http::upload::sized(adder, &request.parts.headers);
     let added = match copy {
         Some(copy) => copy.after(adder.add(turn, params, parts)),
         None if request.flag("only-hash", false) => adder.hash(turn, params, parts),

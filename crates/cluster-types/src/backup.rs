@@ -85,6 +85,11 @@ pub enum BackupState {
 pub enum BackupReport {
     /// The work so far. It comes once a second.
     Progress(BackupTotals),
+    /// How many pins there are to save or to restore. It comes again if that changes.
+    Expected {
+        /// Their number.
+        pins: u64,
+    },
     /// A backup that was listed, made, verified or removed, or that is being restored.
     Backup(Backup),
     /// A pin that was restored, or that has failed.
@@ -135,6 +140,14 @@ pub struct BackupTotals {
     pub objects_damaged: u64,
     /// The size of the CAR files that were removed.
     pub removed_bytes: u64,
+}
+
+impl BackupTotals {
+    /// The pins that are done, with any result.
+    #[must_use]
+    pub fn pins_done(&self) -> u64 {
+        self.pins + self.pins_failed + self.pins_unchanged + self.pins_expired
+    }
 }
 
 /// What is wrong with the backups that a peer makes.

@@ -30,6 +30,7 @@ pub mod graph_svg;
 pub mod health;
 pub mod integrity;
 pub mod ipfs;
+pub mod job;
 pub mod json;
 pub mod metric;
 pub mod msgpack;

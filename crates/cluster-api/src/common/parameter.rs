@@ -186,7 +186,7 @@ impl Parameters {
             }
             _ => {}
         }
-        for (name, value) in query.iter().filter(|_| self.is_strict) {
+        for (name, value) in query.iter().filter(|(name, _)| self.is_strict && (is_safe || name != "dry-run")) {
             if !self.knows(name) {
                 let known: Vec<_> = self.iter().map(|known| shown(known.name)).collect();
                 return Err(InvalidQuery(format!("unknown parameter \"{}\": use {}", escaped(name), known.join(", "))));

@@ -6,7 +6,7 @@ use super::service::{ApiRequest, RestApi};
 use cluster_component::errors::ClusterError;
 use cluster_http::server::{Ending, RequestBody, is_proxied};
 use cluster_http::upload::answer::{as_array, as_lines, as_lines_at_end, later};
-use cluster_http::upload::multipart;
+use cluster_http::upload::{multipart, sized};
 use cluster_types::pin_query;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
@@ -31,7 +31,7 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     let streamed = params.stream_channels;
     let body = multipart::begun(body, &request.headers).await;
     let added = match Arc::clone(&api.adder).for_caller(&api.rpc) {
-        Ok(adder) => adder.add(turn, params, multipart::parts(body, boundary)),
+        Ok(adder) => sized(adder, &request.headers).add(turn, params, multipart::parts(body, boundary)),
         Err(error) => return answer::failure(&error),
     };
     let failure = |failed: ClusterError| answer::failure(&failed.into());

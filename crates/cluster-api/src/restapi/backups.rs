@@ -6,38 +6,26 @@ use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use super::trash;
 use crate::common::parameter::InvalidQuery;
-use cluster_component::component::BackupReports;
+use cluster_component::component::Started;
 use cluster_component::rpc::{Backups, RpcError, Target};
 use cluster_types::Timestamp;
-use cluster_types::backup::{BackupOrder, RestoreOrder};
+use cluster_types::backup::{BackupOrder, BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
 use futures::{StreamExt, TryStreamExt, stream};
 
-pub(super) async fn run(api: &RestApi, route: Route, request: &ApiRequest) -> Answer {
-    let order = match route {
-        Route::BackupCreate => Ok(BackupOrder::Create),
-        Route::BackupVerify => Ok(BackupOrder::Verify),
-        Route::BackupPrune => prune(request),
-        Route::BackupRestore => restore(request, api.clock.now().wall),
-        _ => Ok(BackupOrder::List),
-    };
-    let reports = match order {
-        Ok(order) => begin(api, order).await,
-        Err(invalid) => return invalid.into(),
-    };
-    match reports {
-        Ok(reports) => {
-            answer::stream(reports, request.takes_trailers, |report, out| out.extend(answer::line(report))).await
-        }
-        Err(error) => answer::failure(&error),
-    }
-}
-
 /// Waits for the first report, so that an invalid order gets its status.
-async fn begin(api: &RestApi, order: BackupOrder) -> Result<BackupReports, RpcError> {
-    let mut reports = api.rpc.call::<Backups::Run>(Target::Local, order).await?;
-    let first = reports.try_next().await?;
-    Ok(stream::iter(first.map(Ok)).chain(reports).boxed())
+pub(super) async fn begin(api: &RestApi, route: Route, request: &ApiRequest) -> Result<Started<BackupReport>, Answer> {
+    let order = match route {
+        Route::BackupCreate | Route::BackupJob => BackupOrder::Create,
+        Route::BackupVerify | Route::BackupVerifyJob => BackupOrder::Verify,
+        Route::BackupPrune | Route::PruneJob => prune(request)?,
+        Route::BackupRestore | Route::RestoreJob => restore(request, api.clock.now().wall)?,
+        _ => BackupOrder::List,
+    };
+    let failure = |error: RpcError| answer::failure(&error);
+    let (job, mut reports) = api.rpc.call::<Backups::Run>(Target::Local, order).await.map_err(failure)?;
+    let first = reports.try_next().await.map_err(failure)?;
+    Ok((job, stream::iter(first.map(Ok)).chain(reports).boxed()))
 }
 
 fn prune(request: &ApiRequest) -> Result<BackupOrder, InvalidQuery> {

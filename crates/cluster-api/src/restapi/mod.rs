@@ -13,6 +13,7 @@ pub mod config;
 mod content;
 mod dashboard;
 mod invitations;
+mod jobs;
 pub mod openapi;
 mod parameters;
 mod peers;

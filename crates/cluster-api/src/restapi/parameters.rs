@@ -222,6 +222,18 @@ pub(super) mod backup {
     pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &DRY_RUN];
 }
 
+/// Jobs without a client. They have no dry run, because nobody would read it.
+pub(super) mod job {
+    use super::backup::{AT, CID, ID, KEEP, REPLICATION, USER, USERS};
+    use super::*;
+
+    pub(crate) const PIN: Parameter<Text> = text("cid", "Only this pin");
+
+    pub(crate) const VERIFY: Group = &[&PIN];
+    pub(crate) const PRUNE: Group = &[&KEEP];
+    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS];
+}
+
 /// The change feed.
 pub(super) mod feed {
     use super::*;

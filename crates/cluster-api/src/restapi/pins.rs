@@ -9,7 +9,8 @@ use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
-use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::component::Started;
+use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Jobs, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::pin_change::{PinChange, Traits};
@@ -198,18 +199,14 @@ async fn explain_with_checks(rpc: &Rpc, cid: Cid) -> Result<CheckedExplanation, 
 }
 
 /// Checks the copies of one pin, or of all pins.
-pub(super) async fn verify(api: &RestApi, hash: Option<&str>, request: &ApiRequest) -> Answer {
-    let cid = match hash.map(query::cid).transpose() {
-        Ok(cid) => cid,
-        Err(refusal) => return refusal,
-    };
+pub(super) async fn verify(api: &RestApi, hash: Option<&str>) -> Result<Started<CopyCheck>, Answer> {
+    let cid = hash.map(query::cid).transpose()?;
     if let Some(cid) = cid
         && let missing @ Err(_) = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await
     {
-        return answer::object(naming_pinned_form(api, cid, missing).await);
+        return Err(answer::object(naming_pinned_form(api, cid, missing).await));
     }
-    let write = |report: &CopyCheck, out: &mut Vec<u8>| out.extend(answer::line(report));
-    answer::stream(api.rpc.stream::<Cluster::Verify>(Target::Local, cid), request.takes_trailers, write).await
+    api.rpc.call::<Jobs::Verify>(Target::Local, cid).await.map_err(|error| answer::failure(&error))
 }
 
 pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {

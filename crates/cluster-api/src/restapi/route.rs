@@ -1,6 +1,6 @@
 //! The table of routes. It finds the route of a request by the rules of the reference.
 
-use super::parameters::{DOWNLOAD, SCOPE, TOKEN, backup, feed, peer, pin, search, trash};
+use super::parameters::{DOWNLOAD, SCOPE, TOKEN, backup, feed, job, peer, pin, search, trash};
 pub(super) use crate::common::table::Found;
 use crate::common::table::{
     self,
@@ -16,6 +16,13 @@ table::routes! {
     BackupVerify: POST [Is("backups"), Is("verify")] ADMIN,
     BackupPrune: POST [Is("backups"), Is("prune")] ADMIN only [backup::PRUNE],
     BackupRestore: POST [Is("backups"), Is("restore")] ADMIN only [backup::RESTORE, search::CONDITIONS],
+    Jobs: GET [Is("jobs")] READ,
+    JobCancel: DELETE [Is("jobs"), Any] ADMIN,
+    VerifyJob: POST [Is("jobs"), Is("verify")] ADMIN only [job::VERIFY],
+    BackupJob: POST [Is("jobs"), Is("backup")] ADMIN,
+    BackupVerifyJob: POST [Is("jobs"), Is("backup_verify")] ADMIN,
+    PruneJob: POST [Is("jobs"), Is("prune")] ADMIN only [job::PRUNE],
+    RestoreJob: POST [Is("jobs"), Is("restore")] ADMIN only [job::RESTORE, search::CONDITIONS],
     Settings: GET [Is("config")] ADMIN,
     Setting: GET [Is("config"), Any] ADMIN,
     SettingsChange: PATCH [Is("config")] ADMIN,
@@ -95,7 +102,7 @@ impl Route {
     /// Whether its answer depends on pins that the client can have changed at another peer. New pins need not wait for those.
     pub(super) fn reads_pinset(self) -> bool {
         let only_adds = matches!(self, Self::Pin | Self::PinPath | Self::Add);
-        self.takes_owner() && !only_adds || matches!(self, Self::Verify | Self::VerifyAll | Self::Du)
+        self.takes_owner() && !only_adds || matches!(self, Self::Verify | Self::VerifyAll | Self::VerifyJob | Self::Du)
     }
 
     /// Whether the parameter `owner` limits it to the pins of a tenant.
@@ -116,7 +123,7 @@ pub(super) fn all() -> impl Iterator<Item = (&'static Method, String, Route)> {
             Is(word) => format!("/{word}"),
             Any if matches!(parts[0], Is("peers")) => "/{peer}".into(),
             Any if matches!(parts[0], Is("monitor" | "dashboard" | "users" | "config")) => "/{name}".into(),
-            Any if matches!(parts[0], Is("tokens")) => "/{id}".into(),
+            Any if matches!(parts[0], Is("tokens" | "jobs")) => "/{id}".into(),
             Any => "/{cid}".into(),
             Namespace => "/{namespace}".into(),
             Rest => "/{path}".into(),

@@ -2,9 +2,10 @@
 
 use super::answer::{self, Answer};
 use super::config::RestApiConfig;
+use super::parameters::job;
 use super::route::{self, Found, Route};
 use super::{add, backups, bulk, changes, content, dashboard, openapi, peers, pins};
-use super::{trash, users};
+use super::{jobs, trash, users};
 pub(super) use crate::common::http_api::ApiRequest;
 use crate::common::http_api::{Access, HttpApi, Parts, Routes};
 use crate::common::token_routes;
@@ -141,7 +142,13 @@ impl RestApi {
         let refuse = |refused: Refused| answer::error(refused.status, refused.message);
         match route {
             Route::Backups | Route::BackupCreate | Route::BackupVerify | Route::BackupPrune | Route::BackupRestore => {
-                backups::run(self, route, &request).await
+                jobs::follow(backups::begin(self, route, &request).await, &request).await
+            }
+            Route::Jobs => jobs::list(self).await,
+            Route::JobCancel => jobs::cancel(self, argument, &request).await,
+            Route::VerifyJob => jobs::detach(self, pins::verify(self, job::PIN.given(&request.query)).await).await,
+            Route::BackupJob | Route::BackupVerifyJob | Route::PruneJob | Route::RestoreJob => {
+                jobs::detach(self, backups::begin(self, route, &request).await).await
             }
             Route::Settings => super::settings::list(self, None).await,
             Route::Setting => super::settings::list(self, Some(argument)).await,
@@ -207,8 +214,8 @@ impl RestApi {
             Route::StatusAll => pins::status_all(self, &request).await,
             Route::Status => pins::status(self, argument, &request).await,
             Route::Recover => pins::recover(self, argument, &request).await,
-            Route::Verify => pins::verify(self, Some(argument), &request).await,
-            Route::VerifyAll => pins::verify(self, None, &request).await,
+            Route::Verify => jobs::follow(pins::verify(self, Some(argument)).await, &request).await,
+            Route::VerifyAll => jobs::follow(pins::verify(self, None).await, &request).await,
             Route::RecoverAll => pins::recover_all(self, &request).await,
             Route::Pin => pins::pin(self, argument, &request).await,
             Route::PinPath => pins::pin_path(self, argument, &request).await,

@@ -31,6 +31,7 @@ pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &Restore
     let backup = choose(manifest::list(&job.bucket).await?, order)?;
     let files = files_to_read(job, &backup, order).await?;
     job.accept();
+    job.expect_more(if is_search(order) { order.cids.len() as u64 } else { backup.summary().pins });
     job.report(BackupReport::Backup(backup.summary())).await;
     job.unless_damaged(backup.check_manifest()).await?;
     let catalog = Catalog::load(job, Purpose::Reading).await?;

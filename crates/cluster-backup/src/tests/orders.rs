@@ -74,7 +74,13 @@ async fn a_search_finds_a_pin_in_any_file_and_then_reports_progress() {
         let (ended, reports) = restore(&world, of_cid(pin(file).cid)).await;
 
         ended.unwrap();
-        assert!(matches!(reports[..2], [BackupReport::Backup(_), BackupReport::Progress(_)]), "{reports:?}");
+        assert!(
+            matches!(
+                reports[..3],
+                [BackupReport::Backup(_), BackupReport::Expected { pins: 1 }, BackupReport::Progress(_)]
+            ),
+            "{reports:?}"
+        );
         let tried = reports.iter().filter_map(|report| match report {
             BackupReport::Pin { cid, .. } => Some(*cid),
             _ => None,

@@ -130,6 +130,11 @@ pub trait Adder: Send + Sync + 'static {
         None
     }
 
+    /// The same adder, for an upload of about this many bytes. `None` if it shows no progress.
+    fn with_size(&self, _bytes: u64) -> Option<Arc<dyn Adder>> {
+        None
+    }
+
     /// The same adder, which pins for the caller of this `rpc`, and within the quota. `None` if it knows no users.
     fn with_rpc(&self, _rpc: &Rpc) -> Option<Arc<dyn Adder>> {
         None

@@ -39,6 +39,8 @@ pub struct Components {
     pub accounts: Arc<dyn component::Accounts>,
     /// The invitations of new machines.
     pub invitations: Arc<dyn component::Invitations>,
+    /// The running work.
+    pub jobs: Arc<dyn component::Jobs>,
     /// The settings of the cluster.
     pub settings: Arc<dyn component::SharedSettings>,
     /// The pinset.

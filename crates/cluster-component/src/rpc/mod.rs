@@ -20,7 +20,7 @@ pub use client::{Components, Others, Rpc, Target};
 pub use error::{RpcCause, RpcError, RpcErrorKind};
 pub use method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 pub use server::turn_away;
-pub use table::{Accounts, Backups, Cluster, Consensus, IPFSConnector, METHODS, PeerMonitor, PinTracker};
+pub use table::{Accounts, Backups, Cluster, Consensus, IPFSConnector, Jobs, METHODS, PeerMonitor, PinTracker};
 
 /// The libp2p protocol of calls between peers.
 pub const PROTOCOL: &str = "/ipfscluster/1.0/rpc";

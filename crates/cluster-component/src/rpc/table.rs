@@ -19,20 +19,21 @@ use super::server::{self, Run, Served};
 use super::stored;
 use crate::PageStream;
 use crate::component::{
-    self, BackupReports, ChooseOwners, Leadership, PartsHold, Pins, Replacement, ShardedOrder, Upload as UploadOf,
+    self, ChooseOwners, JobReader, Leadership, PartsHold, Pins, Replacement, ShardedOrder, Started, Upload as UploadOf,
 };
 use crate::content::Content as ContentOf;
 use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::admission::Standing;
-use cluster_types::backup::{BackupHealth, BackupOrder};
+use cluster_types::backup::{BackupHealth, BackupOrder, BackupReport};
 use cluster_types::copies::PinVersion;
 use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
+use cluster_types::job::{Job, JobsReport};
 use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
@@ -370,8 +371,6 @@ rpc_table! {
         Closed stream RecoverAll (()) -> GlobalPinInfo = |c, ()| Arc::clone(&c.copies).recover_all();
         /// Retries all failed pins, at this peer.
         Trusted stream RecoverAllLocal (()) -> PinInfo = |c, ()| component::recovered_pins(&c.tracker);
-        /// Checks the copies of one pin, or of all pins, at all peers.
-        Closed stream Verify (Option<CidOf>) -> CopyCheck = |c, cid| Arc::clone(&c.copies).verify(cid);
         /// Collects garbage at all peers.
         Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.copies.repo_gc();
         /// Collects garbage at this peer.
@@ -428,10 +427,25 @@ rpc_table! {
         Closed unary RestoreAmong ((TrashQuery, Removed, bool)) -> Restored =
             for pins |_c, (chosen, removed, is_dry_run)| pins.restore_among(chosen, removed, is_dry_run);
     }
+    /// Running work. The reference has none of these calls.
+    Jobs {
+        /// That of all members.
+        Closed unary All (()) -> JobsReport = |c, ()| c.jobs.jobs();
+        /// That of this peer.
+        Trusted unary Own (()) -> JobsReport = |c, ()| c.jobs.own_jobs();
+        /// Ends a job of any member.
+        Closed unary Cancel (String) -> Option<Job> = |c, id| c.jobs.cancel_job(id);
+        /// Ends a job of this peer.
+        Trusted unary CancelOwn (String) -> () = |c, id| c.jobs.cancel_own_job(id);
+        /// Has the peers check their copies of one pin, or of all pins.
+        Closed unary Verify (Option<CidOf>) -> Started<CopyCheck> = |c, cid| Arc::clone(&c.jobs).begin_check(cid);
+        /// Lets a job run without its client.
+        Closed unary Detach (JobReader) -> () = |c, reader| c.jobs.detach(reader);
+    }
     /// Backups. The reference has none.
     Backups {
         /// Begins to list, make, verify, prune or restore backups.
-        Closed unary Run (BackupOrder) -> BackupReports = |c, order| async move { c.backups()?.run(order) };
+        Closed unary Run (BackupOrder) -> Started<BackupReport> = |c, order| async move { c.backups()?.run(order) };
         /// What is wrong with the backups of this peer.
         Trusted unary Health (()) -> BackupHealth = |c, ()| value(c.backups.as_ref().map(|all| all.health()).unwrap_or_default());
     }

@@ -102,6 +102,8 @@ fn method_policies_match_the_reference() {
         "Cluster.RequestDigests",
         "Cluster.HasKeptPinset",
         "Cluster.OwnProblems",
+        "Jobs.Own",
+        "Jobs.CancelOwn",
     ];
     for method in METHODS {
         let expected = match method.name {

@@ -7,3 +7,6 @@ mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod multipart;
+mod size;
+
+pub use size::sized;

@@ -13,19 +13,21 @@ use super::ingest::{BlockIngest, Origin};
 use super::quota::QuotaCounter;
 use super::sharded::Shards;
 use async_trait::async_trait;
-use cluster_component::component::{AddTurn, Adder, DirectorySharding, Ingest, IpfsConnector, Part};
+use cluster_component::component::{AddTurn, Adder, DirectorySharding, Ingest, IpfsConnector, Part, PartKind};
 use cluster_component::errors::ClusterError;
+use cluster_component::jobs::JobProgress;
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
+use cluster_types::job::JobKind;
 use cluster_types::{AddBeyond, AddFormat, AddLayout, AddParams, Added, Cid, Owner, PeerId, Pin, PinOptions, Purpose};
 use dag::file::Options;
 use dag::hash::{HashFunction, INLINE_MAX, Naming};
 use dag::options::{Chunker, Layout};
 use dag::pb::Attributes;
 use dag::tree::{Form, Threshold, Width};
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +60,8 @@ pub struct BlockAdder {
     threshold: Threshold,
     /// Calls for the user of the add.
     for_user: Rpc,
+    /// The size of the add, as its client says.
+    size_bytes: Option<u64>,
 }
 
 impl fmt::Debug for BlockAdder {
@@ -73,7 +77,16 @@ impl BlockAdder {
     #[must_use]
     pub fn new(rpc: Rpc, connector: Arc<dyn IpfsConnector>, tasks: TaskScope, clock: Arc<dyn Clock>) -> Self {
         let turns = Arc::new(Semaphore::new(ADDS_AT_ONCE));
-        Self { for_user: rpc.clone(), rpc, connector, tasks, clock, turns, threshold: Threshold::default() }
+        Self {
+            for_user: rpc.clone(),
+            rpc,
+            connector,
+            tasks,
+            clock,
+            turns,
+            threshold: Threshold::default(),
+            size_bytes: None,
+        }
     }
 
     async fn run(
@@ -181,7 +194,15 @@ impl Adder for BlockAdder {
         params: AddParams,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
-        lines_of(turn, move |lines| async move { self.run(params, parts, lines).await })
+        let job = self.tasks.jobs().begin(self.rpc.me(), JobKind::Upload, &self.clock);
+        let progress = job.progress().clone();
+        progress.update(|job| {
+            job.user = self.for_user.caller().map(|caller| caller.actor.user.clone()).unwrap_or_default();
+            job.bytes_total = self.size_bytes;
+            job.set_subject(&params.pin.name);
+        });
+        let parts = parts.map_ok(move |part| counted(part, progress.clone())).boxed();
+        job.watch(lines_of(turn, move |lines| async move { self.run(params, parts, lines).await }), |_, _| {})
     }
 
     fn hash(
@@ -209,11 +230,26 @@ impl Adder for BlockAdder {
         Some(Arc::new(Self { for_user: rpc.clone(), ..self.clone() }))
     }
 
+    fn with_size(&self, bytes: u64) -> Option<Arc<dyn Adder>> {
+        Some(Arc::new(Self { size_bytes: Some(bytes), ..self.clone() }))
+    }
+
     fn with_sharding(&self, sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
         let bytes = sharding.above_bytes.map_or(Threshold::default().bytes, |bytes| bytes.min(THRESHOLD_MAX));
         let threshold = Threshold { bytes, counts_whole_block: sharding.counts_whole_block };
         Some(Arc::new(Self { threshold, ..self.clone() }))
     }
+}
+
+fn counted(part: Part, progress: JobProgress) -> Part {
+    progress.update(|job| {
+        if job.subject.is_empty() {
+            job.set_subject(&part.path);
+        }
+    });
+    let PartKind::File(pieces) = part.kind else { return part };
+    let pieces = pieces.inspect_ok(move |piece| progress.update(|job| job.bytes += piece.len() as u64));
+    Part { kind: PartKind::File(pieces.boxed()), ..part }
 }
 
 /// Returns the lines that some work sends, and at the end its error. The work makes progress only while somebody reads

@@ -8,9 +8,9 @@ use cluster_component::errors::ClusterError;
 use cluster_component::rpc::Caller;
 use cluster_component::tasks::blocking;
 use cluster_types::PeerId;
+use cluster_types::access::Actor;
 use cluster_types::account::{self, Records};
 use cluster_types::admission::RecordedTrust;
-use cluster_types::access::Actor;
 use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Invitations for MainCluster {
     async fn invite(&self, guest: PeerId, lifetime: Duration) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;
         let by = Caller::current().unwrap_or_default().actor.clone();
-        let account = self.records_of(&by).await?;
+        let account = self.login_records(&by).await?;
         let mut guests = self.expected_guests();
         if guests.len() >= GUESTS_MAX {
             return Err(ClusterError::Invalid(format!(
@@ -48,7 +48,7 @@ impl Invitations for MainCluster {
 
     async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError> {
         let Some(expected) = self.expected_guests().remove(&guest) else { return Ok(false) };
-        if self.records_of(&expected.by).await? != expected.account {
+        if self.login_records(&expected.by).await? != expected.account {
             return Ok(false);
         }
         if let Err(refusal) = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer)) {
@@ -97,7 +97,7 @@ impl MainCluster {
         self.exchange_changes().await
     }
 
-    async fn records_of(&self, actor: &Actor) -> Result<Records, ClusterError> {
+    async fn login_records(&self, actor: &Actor) -> Result<Records, ClusterError> {
         let mut records = self.records(account::prefix(&actor.user)).await?;
         if !actor.token.is_empty() {
             records.extend(self.records(format!("{}{}", account::TOKENS, actor.token)).await?);

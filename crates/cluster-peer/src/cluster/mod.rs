@@ -29,6 +29,7 @@ mod graph;
 mod heartbeat;
 mod interface;
 mod invitations;
+mod jobs;
 mod lifecycle;
 mod members;
 mod membership;
@@ -289,6 +290,7 @@ impl MainCluster {
             reports: Arc::clone(self) as _,
             settings: Arc::clone(self) as _,
             invitations: Arc::clone(self) as _,
+            jobs: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(&self.parts.consensus),
             tracker: Arc::clone(&self.parts.tracker),

@@ -6,10 +6,13 @@ use super::pass::Pass;
 use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
+use cluster_component::jobs::RunningJob;
 use cluster_component::ports::sleep;
+use cluster_component::rpc::Caller;
 use cluster_component::tasks::TaskScope;
 use cluster_core::allocate::plan::{Goal, Plan};
 use cluster_types::copies::Counting;
+use cluster_types::job::{Job, JobKind, JobState};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder, Rebalanced};
 use cluster_types::{Cid, GlobalPinInfo, PeerId};
 use futures::StreamExt;
@@ -77,8 +80,14 @@ impl Planner {
                 let (planned, mut report) = self.plan_rebalance(pinned).await?;
                 report.started_at = Some(self.clock.now().wall);
                 report.running = !planned.is_empty();
+                let job = tasks.jobs().begin(self.rpc.me(), JobKind::Rebalance, &self.clock);
+                job.progress().update(|job| {
+                    job.user = Caller::current().unwrap_or_default().actor.user.clone();
+                    job.pins_total = Some(report.pins);
+                    job.bytes_total = Some(report.bytes);
+                });
                 *self.rebalance.lock() = report;
-                tasks.spawn_until_stopped("cluster-rebalance", Arc::clone(&self).move_copies(planned));
+                tasks.spawn_until_stopped("cluster-rebalance", Arc::clone(&self).move_copies(planned, job));
             }
         }
         Ok(self.rebalance.lock().clone())
@@ -116,27 +125,45 @@ impl Planner {
         Ok((planned, report))
     }
 
-    async fn move_copies(self: Arc<Self>, planned: Vec<Planned>) {
-        let this = &*self;
-        let work = |planned: Planned| async move {
-            if !this.rebalance.lock().running {
-                return;
+    async fn move_copies(self: Arc<Self>, planned: Vec<Planned>, job: RunningJob) {
+        let this = Arc::clone(&self);
+        let work = move |planned: Planned| Arc::clone(&this).move_and_report(planned);
+        let moves = futures::stream::iter(planned).map(work).buffer_unordered(MOVES_AT_ONCE);
+        let count = |job: &mut Job, (planned, is_moved): &(Planned, Option<bool>)| match is_moved {
+            Some(true) => {
+                job.pins += planned.amount().0;
+                job.bytes += planned.amount().1;
             }
-            let moved = this.move_copy(&planned).await.unwrap_or_else(|error| {
-                tracing::warn!(cid = %planned.cid, %error, "a copy could not be moved");
-                false
-            });
-            let (mut report, (copies, bytes)) = (this.rebalance.lock(), planned.amount());
-            match moved {
-                true => (report.pins_done, report.bytes_done) = (report.pins_done + copies, report.bytes_done + bytes),
-                false => report.pins_late += copies,
+            Some(false) => {
+                job.add_problem(&format!("{} was not moved in time: see `ipfs-cluster-ctl explain`", planned.cid))
             }
+            None => job.state = JobState::Cancelled,
         };
-        futures::stream::iter(planned).for_each_concurrent(MOVES_AT_ONCE, work).await;
+        job.watch(moves.map(Ok::<_, ClusterError>).boxed(), count).count().await;
         let mut report = self.rebalance.lock();
         report.running = false;
         let Rebalance { pins_done, bytes_done, pins_late, .. } = *report;
         tracing::info!(pins = pins_done, bytes = bytes_done, late = pins_late, "copies were moved");
+    }
+
+    /// Also returns whether the copy has moved. `None`: the rebalance was stopped before.
+    async fn move_and_report(self: Arc<Self>, planned: Planned) -> (Planned, Option<bool>) {
+        if !self.rebalance.lock().running {
+            return (planned, None);
+        }
+        let is_moved = self.move_copy(&planned).await.unwrap_or_else(|error| {
+            tracing::warn!(cid = %planned.cid, %error, "a copy could not be moved");
+            false
+        });
+        let (copies, bytes) = planned.amount();
+        let mut report = self.rebalance.lock();
+        if is_moved {
+            report.pins_done += copies;
+            report.bytes_done += bytes;
+        } else {
+            report.pins_late += copies;
+        }
+        (planned, Some(is_moved))
     }
 
     /// Allocates a pin to its new holders, and waits until they have it, or until it has changed again.

@@ -9,6 +9,7 @@ use crate::backup::BackupHealth;
 use crate::copies::PinVersion;
 use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
+use crate::job::JobsReport;
 use crate::metric::nanos;
 use crate::problem::Problem;
 use crate::settings::UsedValues;
@@ -176,6 +177,7 @@ as_json! {
     Problem, "problem";
     UsedValues, "settings";
     Standing, "standing of a peer";
+    JobsReport, "list of jobs";
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";

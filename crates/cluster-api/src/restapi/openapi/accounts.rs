@@ -1,4 +1,4 @@
-//! The objects about users, settings, space and the trash.
+//! The objects about users, settings, jobs, space and the trash.
 
 use serde_json::{Value, json};
 
@@ -26,6 +26,19 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
     }));
     let texts = json!({"type": "array", "items": text});
     schemas["Denylist"] = object(json!({"rules": texts, "subscriptions": texts, "unapplied": members}));
+    let [time, total] = ["string", "integer"].map(|kind| json!({"type": [kind, "null"]}));
+    schemas["Job"] = object(json!({
+        "id": text, "kind": text, "state": {"enum": ["running", "done", "cancelled", "failed"]}, "peer": text, "peername": text,
+        "user": text, "subject": text, "started_at": text, "ended_at": time, "pins": number, "pins_total": total, "bytes": number,
+        "bytes_total": total, "bytes_per_second": number, "seconds_left": total, "problem_count": number, "problems": texts,
+    }));
+    let worker = object(json!({
+        "peer": text, "peername": text, "name": text, "last_success_at": time, "last_error_at": time, "last_error": text,
+        "failures": number,
+    }));
+    let jobs = json!({"type": "array", "items": {"$ref": "#/components/schemas/Job"}});
+    schemas["Jobs"] =
+        object(json!({"jobs": jobs, "workers": {"type": "array", "items": worker}, "unanswered": members}));
     schemas["Invitation"] = object(json!({"command": text, "address": text, "code": text, "expires_at": text}));
     schemas["Settings"] = object(json!({"settings": {"type": "array", "items": setting}, "unanswered": members}));
     let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});

@@ -8,7 +8,7 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
         "type": "object",
         "description": "The last line has the type `done`, unless the work has failed. Closing the connection cancels it",
         "properties": {
-            "type": {"enum": ["progress", "backup", "pin", "object", "note", "done"]},
+            "type": {"enum": ["progress", "expected", "backup", "pin", "object", "note", "done"]},
             "id": text, "state": {"enum": ["complete", "incomplete", "unfinished", "damaged"]},
             "started_at": {"type": "string", "format": "date-time"}, "pins_incomplete": number, "uploaded_bytes": number,
             "cid": text, "name": text, "error": text, "text": text,

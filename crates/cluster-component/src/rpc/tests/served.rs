@@ -4,6 +4,7 @@
 use super::{RecordedCall, Recording, among_recordings, recordings};
 use crate::PageStream;
 use crate::component::{self, Blocks, Leadership, PinsetChange, ProgressSink, StateRead};
+use crate::component::{JobReader, Started};
 use crate::errors::{ClusterError, ConnectorError, ConsensusError, NetError, StartError, TrackerError};
 use crate::ports::Block;
 use crate::rpc::codec::{HEAD_MAX, Response, VALUE_MAX, Values};
@@ -16,6 +17,7 @@ use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
+use cluster_types::job::{Job, JobsReport};
 use cluster_types::msgpack::Unpack;
 use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis, Problem};
@@ -95,6 +97,7 @@ impl Played {
             copies: Arc::clone(self) as _,
             reports: Arc::clone(self) as _,
             invitations: Arc::clone(self) as _,
+            jobs: Arc::clone(self) as _,
             settings: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(self) as _,
@@ -232,6 +235,19 @@ component! {
     later standing_of(PeerId) -> Answer<Standing>;
     later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
     later removed_terms(Vec<(Cid, Owner)>) -> Answer<Vec<Option<Removed>>>;
+}
+
+component! {
+    Jobs {
+        async fn begin_check(self: Arc<Self>, _: Option<Cid>) -> Answer<Started<CopyCheck>> {
+            unreachable!()
+        }
+    }
+    later jobs() -> Answer<JobsReport>;
+    later own_jobs() -> Answer<JobsReport>;
+    later cancel_job(String) -> Answer<Option<Job>>;
+    later cancel_own_job(String) -> Answer<()>;
+    later detach(JobReader) -> Answer<()>;
 }
 
 component! {
