@@ -397,7 +397,8 @@ impl Client {
     pub async fn add(&self, upload: Upload, params: &AddParams) -> Result<Values<Added>, ClientError> {
         let params = AddParams { stream_channels: true, ..params.clone() };
         let mut ask = Ask::post(format!("/add?{}", pin_query::add_params_to_query(&params)));
-        (ask.content_type, ask.has_digest) = (Some(upload.content_type()), true);
+        ask.content_type = Some(upload.content_type());
+        ask.upload_bytes = Some(upload.size());
         let values = self.stream(ask, &|| Box::pin(std::future::ready(upload.body()))).await;
         let values = values.map_err(|told| upload.cause(told))?;
         Ok(values.map(move |value| value.map_err(|told| upload.cause(told))).boxed())

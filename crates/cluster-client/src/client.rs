@@ -169,8 +169,8 @@ pub(crate) struct Ask {
     /// Path and query, already escaped.
     pub(crate) target: String,
     pub(crate) content_type: Option<String>,
-    /// Whether the body ends with its digest.
-    pub(crate) has_digest: bool,
+    /// For an upload, whose body ends with its digest: the size of its files, as far as it is known.
+    pub(crate) upload_bytes: Option<u64>,
     /// The body, if it is in memory. An upload passes its body as [`MakeBody`] instead.
     pub(crate) body: Bytes,
     /// What a host must support to get this request.
@@ -183,7 +183,7 @@ impl Ask {
             method,
             target: target.into(),
             content_type: None,
-            has_digest: false,
+            upload_bytes: None,
             body: Bytes::new(),
             needs: Vec::new(),
         }
@@ -284,8 +284,9 @@ impl Client {
         if let Some(content_type) = &ask.content_type {
             request = request.header(http::header::CONTENT_TYPE, content_type);
         }
-        if ask.has_digest {
-            request = request.header(DIGEST_HEADER.0, DIGEST_HEADER.1);
+        if let Some(bytes) = ask.upload_bytes {
+            request =
+                request.header(DIGEST_HEADER.0, DIGEST_HEADER.1).header(cluster_types::job::UPLOAD_BYTES_HEADER, bytes);
         }
         request.body(body).map_err(|e| ClientError::Local(format!("cannot build the request: {e}")))
     }

@@ -17,6 +17,7 @@ mod features;
 mod file_chunks;
 pub mod host;
 mod invitations;
+mod jobs;
 mod over_libp2p;
 mod owner;
 mod pin_change;

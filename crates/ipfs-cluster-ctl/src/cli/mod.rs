@@ -4,6 +4,7 @@ mod backup;
 mod config;
 mod content;
 mod deny;
+mod jobs;
 mod pin_import;
 mod pin_set;
 mod search;
@@ -14,6 +15,7 @@ pub(crate) use self::backup::{Backup, BackupRestore};
 pub(crate) use self::config::Config;
 pub(crate) use self::content::{Get, Source};
 pub(crate) use self::deny::{Deny, Entries};
+pub(crate) use self::jobs::{JobCommand, Jobs};
 pub(crate) use self::pin_import::PinImport;
 pub(crate) use self::pin_set::{PinSet, Where};
 pub(crate) use self::search::Search;
@@ -174,6 +176,9 @@ pub(crate) enum Command {
         /// Verify all pins, and list only the copies that are not whole
         #[arg(long, conflicts_with = "cid")]
         all: bool,
+        /// Let it run without this command, and print its ID for `jobs`
+        #[arg(long)]
+        detach: bool,
     },
     /// Retry failed pins
     Recover(Recover),
@@ -208,6 +213,8 @@ pub(crate) enum Command {
     /// List and change the denylist that all peers share
     #[command(subcommand, arg_required_else_help = true)]
     Deny(Deny),
+    /// List the uploads, drains, rebalances, checks and backups of all members, and their workers
+    Jobs(Jobs),
     /// Show what uses the space of each peer, and the largest pins
     Du,
     /// Show the pins, bytes and quotas of each user
@@ -216,8 +223,14 @@ pub(crate) enum Command {
         name: Option<String>,
     },
     /// Create, list, verify, restore and prune backups, at the location that the peer is configured with
-    #[command(subcommand, arg_required_else_help = true)]
-    Backup(Backup),
+    #[command(arg_required_else_help = true)]
+    Backup {
+        #[command(subcommand)]
+        command: Backup,
+        /// Let it run without this command, and print its ID for `jobs`
+        #[arg(long, global = true)]
+        detach: bool,
+    },
     /// Print help; the same as `help`
     #[command(hide = true)]
     H {
@@ -268,7 +281,7 @@ pub(crate) enum Peers {
         peer: String,
 
         /// Do not wait until the peer has left
-        #[arg(long)]
+        #[arg(long, visible_alias = "detach")]
         no_wait: bool,
 
         /// Do not ask for confirmation, and accept an ID that the contacted peer does not know
@@ -291,6 +304,10 @@ pub(crate) enum Peers {
         /// Only show the progress of the rebalance that was started at this peer
         #[arg(long, conflicts_with_all = ["dry_run", "stop"])]
         status: bool,
+
+        /// Do not wait; `jobs` shows the progress
+        #[arg(long, conflicts_with_all = ["dry_run", "stop", "status"])]
+        detach: bool,
     },
     /// Move a peer's content to other peers, and stop allocating new pins to it
     ///
@@ -312,6 +329,10 @@ pub(crate) enum Peers {
         /// Wait until the peer is drained
         #[arg(short, long, requires = "peer")]
         wait: bool,
+
+        /// Do not wait, which is the default; `jobs` shows the progress
+        #[arg(long, conflicts_with = "wait")]
+        detach: bool,
     },
 }
 

@@ -1,11 +1,12 @@
 //! `backup`: has the peer work on its backup location, and shows its reports.
 
-use super::{Context, options};
+use super::{Context, jobs, options};
 use crate::cli::{Backup, BackupRestore, Encoding};
 use crate::failure::Failure;
 use crate::format::{Progress, human, json};
 use cluster_cli::terminal::harmless;
 use cluster_types::backup::{self, BackupReport, BackupState, BackupTotals};
+use cluster_types::job::JobKind;
 use futures::TryStreamExt;
 
 /// The exit code if content is lacking or damaged. 1 and 2 stand for errors of the request.
@@ -20,9 +21,20 @@ pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failur
         Backup::Restore(args) => client.restore_backup(&parameters(args)?).await?,
         Backup::Prune { keep, dry_run } => client.prune_backups(*keep, *dry_run).await?,
     };
-    let (progress, mut latest, mut done) = (Progress::without_end(), None, None);
+    let mut progress = Progress::without_end();
+    let mut counts_pins = false;
+    let mut latest = None;
+    let mut done = None;
     while let Some(report) = reports.try_next().await.inspect_err(|_| progress.done())? {
         match &report {
+            BackupReport::Expected { pins } => {
+                std::mem::replace(&mut progress, Progress::of_items(*pins)).done();
+                counts_pins = true;
+            }
+            BackupReport::Progress(totals) if counts_pins => {
+                progress.say(format!("pins, {}", human::bytes(totals.bytes)));
+                progress.reach(totals.pins_done());
+            }
             BackupReport::Progress(totals) => progress.reach(totals.bytes),
             BackupReport::Backup(backup) => latest = Some(backup.state),
             BackupReport::Done(totals) => done = Some(*totals),
@@ -39,6 +51,19 @@ pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failur
         done.ok_or_else(|| Failure::local("waiting for the peer", "its answer ended early: see its log, and retry"))?;
     let lacks = matches!(command, Backup::Verify) && latest != Some(BackupState::Complete);
     if lacks || totals.pins_failed + totals.objects_damaged > 0 { Err(Failure::Shown(NOT_WHOLE)) } else { Ok(()) }
+}
+
+pub(super) async fn detach(context: &Context, command: Backup) -> Result<(), Failure> {
+    let (kind, pairs) = match command {
+        Backup::Create => (JobKind::Backup, Vec::new()),
+        Backup::Verify => (JobKind::BackupVerify, Vec::new()),
+        Backup::Restore(args) if !args.dry_run => (JobKind::Restore, parameters(&args)?),
+        Backup::Prune { keep, dry_run: false } => {
+            (JobKind::Prune, Vec::from_iter(keep.map(|keep| ("keep".into(), keep.to_string()))))
+        }
+        _ => return Err(Failure::local("reading --detach", "a list and a dry run only print: remove the flag")),
+    };
+    jobs::start(context, kind, &pairs).await
 }
 
 fn parameters(args: &BackupRestore) -> Result<Vec<(String, String)>, Failure> {

@@ -9,6 +9,7 @@ mod deny;
 mod dry_run;
 mod gc;
 mod health;
+mod jobs;
 mod options;
 mod password;
 mod peers;
@@ -100,11 +101,13 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Pin(args) => pin::run(context, args).await?,
         Command::Status(args) => status::status(context, args).await?,
         Command::Recover(args) => status::recover(context, args).await?,
-        Command::Verify { cid, all: _ } => verify::run(context, cid).await?,
+        Command::Verify { cid, all: _, detach } => verify::run(context, cid, detach).await?,
         Command::Watch(args) => watch::run(context, args).await?,
         Command::Token(args) => token::run(context, args).await?,
         Command::User(args) => user::run(context, args).await?,
-        Command::Backup(args) => backup::run(context, args).await?,
+        Command::Backup { command, detach: false } => backup::run(context, command).await?,
+        Command::Backup { command, detach: true } => backup::detach(context, command).await?,
+        Command::Jobs(args) => jobs::run(context, args).await?,
         Command::Deny(args) => deny::run(context, args).await?,
         Command::Config(args) => config::run(context, args).await?,
         Command::Du => client.space_report().await?.show(*encoding),

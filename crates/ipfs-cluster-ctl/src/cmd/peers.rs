@@ -39,6 +39,7 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
         Peers::Rebalance { dry_run: true, .. } => client.rebalance(true).await?.show(*encoding),
         Peers::Rebalance { stop: true, .. } => client.rebalance_stop().await?.show(*encoding),
         Peers::Rebalance { status: true, .. } => client.rebalance_progress().await?.show(*encoding),
+        Peers::Rebalance { detach: true, .. } => client.rebalance(false).await?.show(*encoding),
         Peers::Rebalance { .. } => rebalance(client).await?.show(*encoding),
         Peers::Drain { peer: None, .. } => {
             let peers = draining(client).await?;
@@ -49,7 +50,7 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
                 client.peer_drain_progress(&peer).await?.show(*encoding);
             }
         }
-        Peers::Drain { peer: Some(peer), cancel, status, wait } => {
+        Peers::Drain { peer: Some(peer), cancel, status, wait, detach: _ } => {
             let peer = find(client, &peer).await?;
             let progress = match (cancel, status) {
                 (true, _) => client.peer_drain_cancel(&peer).await?,

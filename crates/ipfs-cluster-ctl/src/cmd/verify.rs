@@ -1,11 +1,12 @@
 //! `verify`: has the peers read and hash their copies now, and shows what they find.
 
-use super::Context;
+use super::{Context, jobs};
 use crate::cli::Encoding;
 use crate::failure::{Doing, Failure};
 use crate::format::{Progress, Show, human};
-use cluster_types::PeerId;
 use cluster_types::integrity::{CheckResult, CopyCheck};
+use cluster_types::job::JobKind;
+use cluster_types::{Cid, PeerId};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 
@@ -13,8 +14,11 @@ use std::collections::BTreeMap;
 const NOT_WHOLE: u8 = 3;
 
 /// Without a CID, it checks all pins, and lists only the copies that are not whole.
-pub(super) async fn run(context: &Context, cid: Option<String>) -> Result<(), Failure> {
-    let cid = cid.map(|cid| cid.parse()).transpose().doing("parsing CID")?;
+pub(super) async fn run(context: &Context, cid: Option<String>, detach: bool) -> Result<(), Failure> {
+    let cid: Option<Cid> = cid.map(|cid| cid.parse()).transpose().doing("parsing CID")?;
+    if detach {
+        return jobs::start(context, JobKind::Verify, cid.map(|cid| ("cid".into(), cid.to_string())).as_slice()).await;
+    }
     let mut reports = context.client.verify(cid.as_ref()).await?;
     let (progress, mut totals) = (Progress::without_end(), Totals::default());
     let is_json = context.encoding == Encoding::Json;

@@ -2,6 +2,7 @@
 
 pub(crate) mod dot;
 pub(crate) mod human;
+pub(crate) mod jobs;
 pub(crate) mod settings;
 mod space;
 pub(crate) mod state;

@@ -1,0 +1,71 @@
+//! `jobs`, and the flag `--detach` of other commands.
+
+use super::Context;
+use crate::cli::{Encoding, JobCommand, Jobs};
+use crate::failure::Failure;
+use crate::format::{Progress, Show, jobs, settings};
+use cluster_cli::terminal::harmless;
+use cluster_types::job::{Job, JobKind, JobState};
+use std::time::Duration;
+
+/// The exit code if a job has not ended as expected. 1 and 2 stand for errors of the request.
+const OTHER_END: u8 = 3;
+
+const POLL: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(context: &Context, args: Jobs) -> Result<(), Failure> {
+    let (job, expected) = match args.command {
+        None => return list(context, args.all).await,
+        Some(JobCommand::Cancel { id }) => (context.client.cancel_job(&id).await?, JobState::Cancelled),
+        Some(JobCommand::Wait { id }) => {
+            let bar = Progress::of_a_wait();
+            let ended = wait(context, &id, &bar).await;
+            bar.done();
+            (ended?, JobState::Done)
+        }
+    };
+    job.show(context.encoding);
+    if job.state == expected { Ok(()) } else { Err(Failure::Shown(OTHER_END)) }
+}
+
+pub(super) async fn start(context: &Context, kind: JobKind, parameters: &[(String, String)]) -> Result<(), Failure> {
+    let job = context.client.start_job(kind, parameters).await?;
+    match context.encoding {
+        Encoding::Json => job.show(Encoding::Json),
+        _ => println!("{}", harmless(&job.id)),
+    }
+    Ok(())
+}
+
+async fn list(context: &Context, shows_all: bool) -> Result<(), Failure> {
+    let mut report = context.client.jobs().await?;
+    if !shows_all && context.encoding != Encoding::Json {
+        report.jobs.retain(|job| (job.kind, job.state) != (JobKind::Upload, JobState::Done));
+        report.workers.retain(|worker| worker.failures > 0);
+    }
+    report.show(context.encoding);
+    eprint!("{}", settings::warnings(&report.unanswered));
+    Ok(())
+}
+
+async fn wait(context: &Context, id: &str, bar: &Progress) -> Result<Job, Failure> {
+    let mut runner = None;
+    loop {
+        let report = context.client.jobs().await?;
+        match report.jobs.into_iter().find(|job| job.id.eq_ignore_ascii_case(id)) {
+            Some(job) if job.state != JobState::Running => return Ok(job),
+            Some(job) => {
+                bar.say(jobs::progress(&job));
+                runner = job.peer;
+            }
+            None if report.unanswered.iter().any(|member| Some(member.peer) == runner) => {
+                bar.say("its peer does not answer".into())
+            }
+            None => {
+                let reason = "no member that answers has it: its peer has stopped or left, or it has ended long ago";
+                return Err(Failure::local("waiting for the job", reason));
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
