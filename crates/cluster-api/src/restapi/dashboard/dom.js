@@ -132,7 +132,7 @@ export function ownerNote(items) {
 
 /** @type {Record<string, RegExp>} */
 const TONES = {
-  good: /^(ok|present|pinned|replicated|recovered|returned|joined|stored)$/,
+  good: /^(ok|done|present|pinned|replicated|recovered|returned|joined|stored)$/,
   bad: /critical|missing|error|unexpectedly|failed|lost|gone/,
   warn: /degraded|drain/,
   busy: /pinning|queued|added|changed/,

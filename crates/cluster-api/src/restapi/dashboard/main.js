@@ -5,6 +5,7 @@ import { acceptDrops, add } from "./add.js";
 import { can, cluster, emit, follow, get, logIn, logOut } from "./api.js";
 import { browse } from "./browse.js";
 import { badge, button, failure, field, h, part, show, throttled } from "./dom.js";
+import { jobs } from "./jobs.js";
 import { overview } from "./overview.js";
 import { peers } from "./peers.js";
 import { pins } from "./pins.js";
@@ -21,7 +22,7 @@ let progressTimer = 0;
 /** The pages that the visitor can use. Any other address shows the first. */
 function menu() {
   const { tenant, user } = cluster.session;
-  return { ...(tenant ? { files: pins } : { overview, pins, peers }), ...(can("pin") && { add }), trash, activity, ...(can("admin") && { users, settings }), ...(user && { account }) };
+  return { ...(tenant ? { files: pins } : { overview, pins, peers, jobs }), ...(can("pin") && { add }), trash, activity, ...(can("admin") && { users, settings }), ...(user && { account }) };
 }
 
 function navigate() {

@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = &[
     ("edit.js", include_str!("edit.js")),
     ("filters.js", include_str!("filters.js")),
     ("graph.js", include_str!("graph.js")),
+    ("jobs.js", include_str!("jobs.js")),
     ("main.js", include_str!("main.js")),
     ("overview.js", include_str!("overview.js")),
     ("peers.js", include_str!("peers.js")),

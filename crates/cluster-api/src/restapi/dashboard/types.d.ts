@@ -53,4 +53,10 @@ type Change = { type: string; timestamp: string; cid?: string; peer?: string; na
 type Operation = { summary: string; parameters: { name: string; description?: string }[]; requestBody?: object; "x-role": string | null; "x-tenants": boolean };
 type MemberValue = Peer & { value: unknown };
 type Setting = { key: string; group: string; value: unknown; is_secret: boolean; origin: string; differs: MemberValue[] };
+type Job = Peer & {
+  id: string; kind: string; state: string; user: string; subject: string; started_at: string; problems: string[];
+  pins: number; pins_total: number | null; bytes: number; bytes_total: number | null; bytes_per_second: number; seconds_left: number | null;
+};
+type WorkerReport = Peer & { name: string; last_success_at: string | null; last_error_at: string | null; last_error: string; failures: number };
+type JobsReport = { jobs: Job[]; workers: WorkerReport[]; unanswered: MemberValue[] };
 type SettingsReport = { settings: Setting[]; unanswered: MemberValue[] };

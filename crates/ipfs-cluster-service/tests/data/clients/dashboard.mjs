@@ -108,6 +108,9 @@ async function losesAPeerAndDrainsAnother() {
 }
 
 async function changesASetting() {
+  await go("Jobs");
+  await see("cluster-settings");
+  await shoot("jobs");
   await go("Settings");
   await press("Edit", row("cluster.trash_retention"));
   const input = page.getByLabel("cluster.trash_retention");
