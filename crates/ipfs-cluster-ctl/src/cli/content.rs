@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct Source {
-    /// CID of a pin, or a path below it
+    /// CID or name of a pin, or a path below it
     #[arg(value_name = "CID[/PATH]")]
     pub(crate) path: String,
 }
@@ -14,6 +14,10 @@ pub(crate) struct Source {
 pub(crate) struct Get {
     #[command(flatten)]
     pub(crate) source: Source,
+
+    /// The source before the name of a pin was replaced in it.
+    #[arg(skip)]
+    pub(crate) typed: String,
 
     /// Save under this name, or in this directory if it ends in a slash [default: the last segment of the path]
     #[arg(short, long, value_name = "TARGET")]

@@ -163,14 +163,14 @@ pub(crate) enum Command {
     Status(Status),
     /// Explain the status of a pin at each peer, and suggest what to do
     Explain {
-        /// CID of the pin
+        /// CID or name of the pin
         #[arg(value_name = "CID")]
         cid: String,
     },
     /// Read and hash the copies of a pin, and repair damaged ones. Exit code 3: a copy is damaged or missing, or was
     /// not checked
     Verify {
-        /// CID of the pin
+        /// CID or name of the pin
         #[arg(value_name = "CID", required_unless_present = "all")]
         cid: Option<String>,
         /// Verify all pins, and list only the copies that are not whole
@@ -549,7 +549,7 @@ pub(crate) struct PinAdd {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinRm {
-    /// CID or IPFS path to unpin
+    /// CID, IPFS path or name of the pin
     #[arg(value_name = "CID|PATH", default_value = "")]
     pub(crate) path: String,
 
@@ -568,7 +568,7 @@ pub(crate) struct PinRm {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinUpdate {
-    /// CID of the existing pin
+    /// CID or name of the existing pin
     #[arg(value_name = "EXISTING-CID", default_value = "")]
     pub(crate) from: String,
 
@@ -590,7 +590,7 @@ pub(crate) struct PinUpdate {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinLs {
-    /// List only the pin with this CID, or the versions of a followed name (/ipns/…)
+    /// List only the pin with this CID or name, or the versions of a followed name (/ipns/…)
     #[arg(value_name = "CID", conflicts_with = "Search")]
     pub(crate) cid: Option<String>,
 
@@ -607,7 +607,7 @@ pub(crate) struct PinLs {
 
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// CIDs to show; all pins if omitted
+    /// CIDs or names of the pins to show; all pins if omitted
     #[arg(value_name = "CID", conflicts_with = "Search")]
     pub(crate) cids: Vec<String>,
 
@@ -624,7 +624,7 @@ pub(crate) struct Status {
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// CID to recover; all pins if omitted
+    /// CID or name of the pin to recover; all pins if omitted
     #[arg(value_name = "CID")]
     pub(crate) cid: Option<String>,
 

@@ -1,13 +1,12 @@
 //! The arguments of `pin set`.
 
 use clap::Args;
-use cluster_types::Cid;
 
 #[derive(Debug, Args)]
 pub(crate) struct PinSet {
-    /// CIDs of the pins to change
+    /// CIDs or names of the pins to change
     #[arg(value_name = "CID", conflicts_with = "Where")]
-    pub(crate) cids: Vec<Cid>,
+    pub(crate) cids: Vec<String>,
     /// Change all pins
     #[arg(long, conflicts_with_all = ["cids", "Where"])]
     pub(crate) all: bool,

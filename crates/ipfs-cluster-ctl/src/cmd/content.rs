@@ -33,7 +33,7 @@ pub(super) async fn cat(context: &Context, args: Source) -> Result<(), Failure> 
 
 pub(super) async fn get(context: &Context, args: Get) -> Result<(), Failure> {
     let (path, doing) = (path(&args.source.path)?, "saving the download");
-    let target = target(&path, args.output)?;
+    let target = target(if args.typed == args.source.path { &path } else { &args.typed }, args.output)?;
     let shown = target.display().to_string();
     let failed = |error: io::Error| Failure::local(doing, format!("{shown}: {error}"));
     check_target(&target, args.force).map_err(failed)?;

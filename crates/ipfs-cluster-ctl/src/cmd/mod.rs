@@ -15,6 +15,7 @@ mod password;
 mod peers;
 mod pin;
 mod pin_import;
+mod pin_names;
 mod pin_set;
 mod search;
 mod status;
@@ -88,8 +89,9 @@ fn list_commands(command: &clap::Command, above: &str) {
     }
 }
 
-async fn command(context: &Context, command: Command) -> Result<(), Failure> {
+async fn command(context: &Context, mut command: Command) -> Result<(), Failure> {
     let Context { client, encoding, .. } = context;
+    pin_names::resolve(client, &mut command).await?;
     match command {
         Command::Id => client.id().await?.show(*encoding),
         Command::Version => client.version().await?.show(*encoding),

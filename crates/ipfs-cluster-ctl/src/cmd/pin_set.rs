@@ -26,7 +26,13 @@ pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> 
     let (client, change) = (&context.client, change(&args)?);
     let Chosen { cids, behind } = match args.cids.is_empty() {
         true => find(context, *args.conditions, args.all).await?,
-        false => Chosen { cids: args.cids.into_iter().map(|cid| (cid, None)).collect(), behind: None },
+        false => {
+            let cids = args.cids.iter().map(|text| text.parse::<Cid>().map(|cid| (cid, None)));
+            Chosen {
+                cids: cids.collect::<Result<_, _>>().map_err(|error| Failure::local("parsing CID", error))?,
+                behind: None,
+            }
+        }
     };
     if cids.is_empty() {
         check_owner(client).await?;

@@ -1,0 +1,68 @@
+//! Lets commands take the name of a pin in place of its CID.
+
+use crate::cli::{Command, Pin};
+use crate::failure::Failure;
+use cluster_client::Client;
+use cluster_types::{Cid, IpfsPath};
+use futures::TryStreamExt;
+
+/// Replaces the arguments that are the name of exactly one pin. The command reports any other that is no CID.
+pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<(), Failure> {
+    let texts = match command {
+        Command::Cat(source) | Command::Ls(source) => return resolve_path(client, &mut source.path).await,
+        Command::Get(get) => {
+            get.typed.clone_from(&get.source.path);
+            return resolve_path(client, &mut get.source.path).await;
+        }
+        Command::Status(status) => &mut status.cids[..],
+        Command::Pin(Pin::Set(set)) => &mut set.cids[..],
+        Command::Verify { cid, .. } => cid.as_mut_slice(),
+        Command::Recover(recover) => recover.cid.as_mut_slice(),
+        Command::Pin(Pin::Ls(ls)) => ls.cid.as_mut_slice(),
+        Command::Explain { cid } => std::slice::from_mut(cid),
+        Command::Pin(Pin::Rm(rm)) => std::slice::from_mut(&mut rm.path),
+        Command::Pin(Pin::Update(update)) => std::slice::from_mut(&mut update.from),
+        _ => &mut [],
+    };
+    for text in texts {
+        if let Some(cid) = find(client, text).await? {
+            *text = cid.to_string();
+        }
+    }
+    Ok(())
+}
+
+/// A name can have slashes itself, so all of the text comes first.
+async fn resolve_path(client: &Client, path: &mut String) -> Result<(), Failure> {
+    if let Some(cid) = find(client, path).await? {
+        *path = cid.to_string();
+    } else if let Some((name, below)) = path.split_once('/').filter(|_| !path.contains("://"))
+        && let Some(cid) = find(client, name).await?
+    {
+        *path = format!("{cid}/{below}");
+    }
+    Ok(())
+}
+
+async fn find(client: &Client, name: &str) -> Result<Option<Cid>, Failure> {
+    // Any tenant can give a pin the name of another one's CID or path.
+    if name.trim().is_empty()
+        || name.starts_with('/')
+        || name.contains("://")
+        || IpfsPath::parse_lenient(name.trim()).is_ok()
+    {
+        return Ok(None);
+    }
+    let search = [("name", name), ("match", "exact"), ("limit", "2")].map(|(key, value)| (key.into(), value.into()));
+    // A peer of the reference cannot search, and its client reports an invalid CID also without a peer.
+    let Ok(page) = client.search(&search).await else { return Ok(None) };
+    match page.results.try_collect::<Vec<_>>().await?.as_slice() {
+        [] => Ok(None),
+        [pin] => Ok((pin.options.name == name).then_some(pin.cid)),
+        _ => {
+            let reason =
+                format!("several pins have the name {name:?}: give one of the CIDs that `pin ls --name` shows");
+            Err(Failure::local("looking for the pin", reason))
+        }
+    }
+}
