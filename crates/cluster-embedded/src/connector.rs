@@ -284,7 +284,9 @@ impl Component for Embedded {
             tasks.spawn_until_stopped("ipfs disks", Arc::clone(&self.node).empty_disks());
         }
         self.node.start_subscriptions(tasks);
-        tasks.spawn_until_stopped("ipfs denylists", Arc::clone(&self.node).watch_denylists());
+        for size in crate::deny::Size::ALL {
+            tasks.spawn_until_stopped("ipfs denylists", Arc::clone(&self.node).watch_denylists(size));
+        }
         let this = Arc::clone(&self);
         tasks.spawn_until_stopped("ipfs uploads", async move { this.delivered.watch(&*this.node.clock).await });
         match &self.node.sources.outside {

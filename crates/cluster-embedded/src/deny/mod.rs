@@ -11,7 +11,7 @@ use cluster_types::IpfsPath;
 use cluster_types::explain::BLOCKED;
 use parking_lot::{Mutex, RwLock};
 use rules::{Root, Rules, Verdict};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +22,9 @@ const LOOKED_EVERY: Duration = Duration::from_secs(1);
 
 /// The largest list, in bytes. That is 15 million hashes, which take about 800 MB of memory.
 const LIST_BYTES_MAX: u64 = 1 << 30;
+
+/// A list up to this size is read in a few milliseconds.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
 
 /// How many levels of folders are searched. Links can form a loop.
 const DEPTH_MAX: usize = 8;
@@ -36,8 +39,23 @@ pub(crate) struct Denylists {
     folders: Vec<PathBuf>,
     lists: RwLock<Arc<Lists>>,
     shared: Option<Arc<shared::Shared>>,
-    /// Why the last look has failed.
-    failure: Mutex<Option<String>>,
+    /// Why the last look at the lists of each size has failed.
+    failures: Mutex<[Option<String>; 2]>,
+}
+
+/// Each size is watched separately, so that no small list waits while a large one is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Size {
+    Small,
+    Large,
+}
+
+impl Size {
+    pub(crate) const ALL: [Self; 2] = [Self::Small, Self::Large];
+
+    fn of(stamp: Stamp) -> Self {
+        if stamp.bytes > SMALL_BYTES_MAX { Self::Large } else { Self::Small }
+    }
 }
 
 type Lists = BTreeMap<Place, List>;
@@ -103,7 +121,7 @@ impl Denylists {
         let this = Self { folders, ..Self::default() };
         let own = this.folders.len().saturating_sub(1);
         this.update(&this.files_in(own)?, |_, _| true)?;
-        *this.failure.lock() = this.look(&Files::new()).1.err();
+        *this.failures.lock() = Size::ALL.map(|size| this.look(&Files::new(), size).1.err());
         Ok(this)
     }
 
@@ -117,9 +135,7 @@ impl Denylists {
         let useless = lists.iter().filter(|(_, list)| list.is_invalid).map(|((_, path), _)| {
             format!("most lines of the denylist {} are invalid (see the log, and correct or remove it)", path.display())
         });
-        self.failure
-            .lock()
-            .clone()
+        BTreeSet::from_iter(self.failures.lock().iter().flatten().cloned())
             .into_iter()
             .chain(useless)
             .chain(self.shared.iter().flat_map(|shared| shared.warnings()))
@@ -185,30 +201,34 @@ impl Denylists {
     /// Brings the lists up to date, where `is_due` allows it for a file and its former stamp. A list that cannot be read
     /// keeps its rules.
     fn update(&self, files: &Files, is_due: impl Fn(&Place, Option<Stamp>) -> bool) -> Result<(), String> {
-        let mut lists = Lists::clone(&self.lists.read());
+        let lists = Arc::clone(&self.lists.read());
+        let mut changed = Lists::new();
         let mut result = Ok(());
-        lists.retain(|place @ (_, path), list| {
-            let is_removed = !files.contains_key(place) && is_due(place, Some(list.stamp));
-            is_removed.then(|| tracing::info!(path = %path.display(), "a denylist was removed"));
-            !is_removed
-        });
         for (place @ (_, path), stamp) in files {
             let former = lists.get(place).cloned();
             let former_stamp = former.as_ref().map(|list| list.stamp);
             if former_stamp != Some(*stamp) && is_due(place, former_stamp) {
                 match read(path, *stamp) {
-                    Ok(rules) => drop(lists.insert(place.clone(), List::after(former, *stamp, rules))),
+                    Ok(rules) => drop(changed.insert(place.clone(), List::after(former, *stamp, rules))),
                     Err(error) => result = Err(error),
                 }
             }
         }
-        *self.lists.write() = Arc::new(lists);
+        let is_removed =
+            |(place, list): &(&Place, &List)| !files.contains_key(*place) && is_due(place, Some(list.stamp));
+        let removed = Vec::from_iter(lists.iter().filter(is_removed).map(|(place, _)| place));
+        removed.iter().for_each(|(_, path)| tracing::info!(path = %path.display(), "a denylist was removed"));
+        // The lists of the other size can have changed meanwhile.
+        let mut current = self.lists.write();
+        let current = Arc::make_mut(&mut current);
+        current.retain(|place, _| !removed.contains(&place));
+        current.extend(changed);
         result
     }
 
     /// Reads what has changed. A file that is being replaced can be missing or half written. So unless it has grown, it
     /// counts only if it is as it was at the look `before`.
-    fn look(&self, before: &Files) -> (Files, Result<(), String>) {
+    fn look(&self, before: &Files, size: Size) -> (Files, Result<(), String>) {
         let mut files = Files::new();
         let mut listed = Ok(());
         for position in 0..self.folders.len() {
@@ -219,7 +239,8 @@ impl Denylists {
         }
         let result = self.update(&files, |path, former| {
             let has_grown = files.get(path).is_some_and(|now| former.is_none_or(|former| now.bytes > former.bytes));
-            has_grown || files.get(path) == before.get(path)
+            files.get(path).copied().or(former).map(Size::of) == Some(size)
+                && (has_grown || files.get(path) == before.get(path))
         });
         (files, listed.and(result))
     }
@@ -227,15 +248,15 @@ impl Denylists {
 
 impl Node {
     /// Runs for as long as it is polled.
-    pub(crate) async fn watch_denylists(self: Arc<Self>) {
+    pub(crate) async fn watch_denylists(self: Arc<Self>, size: Size) {
         let mut files: Files =
             self.own.denied.lists.read().iter().map(|(path, list)| (path.clone(), list.stamp)).collect();
         while !self.own.denied.folders.is_empty() {
             sleep(&*self.clock, LOOKED_EVERY).await;
-            let look = self.blocking(move |node| Ok::<_, ConnectorError>(node.own.denied.look(&files)));
+            let look = self.blocking(move |node| Ok::<_, ConnectorError>(node.own.denied.look(&files, size)));
             let Ok((seen, result)) = look.await else { return };
             let failure = result.err().map(|error| format!("{error}; the earlier rules stay in force"));
-            if std::mem::replace(&mut *self.own.denied.failure.lock(), failure.clone()) != failure {
+            if std::mem::replace(&mut self.own.denied.failures.lock()[size as usize], failure.clone()) != failure {
                 failure.iter().for_each(|error| tracing::error!("{error}"));
             }
             files = seen;
@@ -322,6 +343,19 @@ mod tests {
     }
 
     #[test]
+    fn a_small_list_counts_before_a_large_one_is_read() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let lists = Denylists::open(vec![folder.path().into()]).expect("none");
+        std::fs::write(folder.path().join("a.deny"), CID).expect("written");
+        std::fs::write(folder.path().join("b.deny"), format!("!{CID}\n").repeat(20_000)).expect("written");
+
+        let allows = Size::ALL
+            .map(|size| lists.look(&Files::new(), size).1.map(|()| lists.allows(&CID.parse().expect("a CID"))));
+
+        assert_eq!(allows, [Ok(false), Ok(true)]);
+    }
+
+    #[test]
     fn the_lists_of_a_later_folder_win() {
         let [denying, allowing] = ["", "!"].map(|sign| {
             let folder = tempfile::tempdir().expect("a folder");
@@ -349,7 +383,7 @@ mod tests {
                 Some(text) => std::fs::write(folder.join(name), text).expect("written"),
                 None => std::fs::remove_file(folder.join(name)).expect("removed"),
             }
-            files = lists.look(&files).0;
+            files = lists.look(&files, Size::Small).0;
             lists.allows(&CID.parse().expect("a CID"))
         };
         std::fs::create_dir_all(folder.join("z")).expect("made");
