@@ -17,6 +17,7 @@ mod pins;
 mod placement;
 mod settings;
 mod state;
+mod takedown;
 mod tracker;
 mod verify;
 
@@ -34,6 +35,7 @@ pub use self::pins::{ChooseOwners, ChooseSuccessor, Pins, Replacement, Successor
 pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator};
 pub use self::settings::SharedSettings;
 pub use self::state::{State, StateRead, VisitEntry, VisitPin, WantedPlacement, count_placements, edited};
+pub use self::takedown::Takedown;
 pub use self::tracker::PinTracker;
 pub(crate) use self::tracker::recovered_pins;
 pub use self::verify::{CheckPass, Damage, Pace, Verified};

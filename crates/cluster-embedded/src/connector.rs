@@ -477,6 +477,11 @@ impl IpfsConnector for Embedded {
         self.node.read_block(*cid).await
     }
 
+    async fn block_to_hand_over(&self, cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
+        let cid = *cid;
+        self.node.blocking(move |node| node.store.get(&cid)).await
+    }
+
     fn pinned_content(&self) -> Option<Arc<dyn Content>> {
         Some(Arc::new(crate::content::EmbeddedContent::new(Arc::clone(&self.node))))
     }

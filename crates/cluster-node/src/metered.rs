@@ -165,6 +165,10 @@ impl IpfsConnector for Metered {
         self.inner.check_denylist(entries)
     }
 
+    async fn block_to_hand_over(&self, cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
+        self.inner.block_to_hand_over(cid).await
+    }
+
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {
         self.inner.check_allowed(cid)
     }

@@ -130,6 +130,14 @@ pub trait IpfsConnector: Component {
         self.block_get(cid).await
     }
 
+    /// A stored block, also if a denylist has it. It is only for the peers that take over from this one. By default none.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    async fn block_to_hand_over(&self, _cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
+        Ok(None)
+    }
+
     /// Reads the files of pins, if the connector has a faster way than [`block_get`](Self::block_get). As there, a read
     /// waits for peers that are still receiving a block. By default, downloads read block by block.
     fn pinned_content(&self) -> Option<Arc<dyn Content>> {

@@ -43,6 +43,8 @@ pub struct Components {
     pub jobs: Arc<dyn component::Jobs>,
     /// The settings of the cluster.
     pub settings: Arc<dyn component::SharedSettings>,
+    /// Content that must not be served.
+    pub takedown: Arc<dyn component::Takedown>,
     /// The pinset.
     pub consensus: Arc<dyn component::Consensus>,
     /// The pin tracker.

@@ -279,6 +279,10 @@ rpc_table! {
         Closed unary ChangeSettings (SettingsChange) -> SettingsReport = |c, change| c.settings.change_settings(change);
         /// Adds entries to the denylist, or removes them, and returns it.
         Closed unary ChangeDenylist ((Denylist, bool)) -> DenylistReport = |c, (entries, adds)| c.settings.change_denylist(entries, adds);
+        /// A denied block, from a member that drains.
+        Closed unary TakeOverBlock (CidOf) -> Option<bytes::Bytes> = |c, cid| c.takedown.take_over_block(cid).map(Ok::<_, RpcError>);
+        /// A block of this peer while it drains. The reference does not have it.
+        Trusted unary HandOverBlock (CidOf) -> bytes::Bytes = |c, cid| c.takedown.hand_over_block(cid);
         /// The values that this peer uses, once it has the changes of that one.
         Trusted unary UsedSettings (PeerId) -> UsedValues = |c, asker| c.settings.used_settings(asker);
         /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.

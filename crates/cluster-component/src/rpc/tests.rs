@@ -102,6 +102,7 @@ fn method_policies_match_the_reference() {
         "Cluster.RequestDigests",
         "Cluster.HasKeptPinset",
         "Cluster.OwnProblems",
+        "Cluster.HandOverBlock",
         "Jobs.Own",
         "Jobs.CancelOwn",
     ];

@@ -11,6 +11,7 @@ use crate::swarm::Purpose;
 use crate::transfer::Copying;
 use cluster_component::component::{PinProgress, ProgressSink};
 use cluster_component::errors::ConnectorError;
+use cluster_component::rpc::{Cluster, Target};
 use cluster_types::copies::ON_UNUSABLE_DISK;
 use cluster_types::{Cid, PeerId, Pin};
 use dag::links::Walk;
@@ -71,6 +72,8 @@ struct Step {
     walk: Walk,
     done: PinProgress,
     missing: Vec<cid::Cid>,
+    /// The block at which it has stopped.
+    denied: Option<(cid::Cid, Denied)>,
 }
 
 impl Node {
@@ -110,7 +113,9 @@ impl Node {
         let (mut checker, mut done, mut missing) = (self.store.checker(), PinProgress::default(), Vec::new());
         for _ in 0..STEP_BLOCKS {
             let Some(cid) = walk.next() else { break };
-            self.own.denied.check(&cid).map_err(Denied::with_rule)?;
+            if let Err(denied) = self.own.denied.check(&cid) {
+                return Ok(Step { walk, done, missing, denied: Some((cid, denied)) });
+            }
             // This also protects the block from a collection that has already begun.
             let new = self.store.stored_since(&cid, since)?;
             if let Some(leaf) = new.filter(|new| new.leaf || cid.codec() == dag::RAW) {
@@ -128,7 +133,7 @@ impl Node {
                 break;
             }
         }
-        Ok(Step { walk, done, missing })
+        Ok(Step { walk, done, missing, denied: None })
     }
 
     fn stalled(&self, root: Cid, cid: Cid, span: Duration) -> ConnectorError {
@@ -195,12 +200,26 @@ impl<'a> Pinning<'a> {
             let (since, room) = (self.since, WANTS_MAX - self.missing.len() - found.len());
             let step = self.node.blocking(move |node| node.step(walk, since, room)).await?;
             self.walk = step.walk;
+            if let Some((cid, denied)) = step.denied {
+                self.take_over(cid, denied).await?;
+            }
             found.extend(step.missing);
             add(&mut self.progress.walked, step.done);
             self.progress.report();
         }
         found.into_iter().rev().for_each(|cid| self.missing.push_front(cid));
         Ok(())
+    }
+
+    /// Stores a denied block if a member that drains has it. It stays denied here.
+    async fn take_over(&mut self, cid: cid::Cid, denied: Denied) -> Result<(), ConnectorError> {
+        let asking =
+            self.node.own.wanted.as_ref().map(|it| it.rpc.call::<Cluster::TakeOverBlock>(Target::Local, Cid(cid)));
+        let Some(Ok(Some(data))) = OptionFuture::from(asking).await else { return Err(denied.with_rule()) };
+        let block = [(cid, data.clone())];
+        self.node.blocking(move |node| node.store.put(&block)).await?;
+        add(&mut self.progress.walked, PinProgress { blocks: 1, bytes: data.len() as u64 });
+        self.walk.supply(&cid, &data).map_err(|e| unwalkable(&e))
     }
 
     fn begin_copying(&self) -> Option<Copying> {

@@ -52,6 +52,7 @@ mod source;
 mod standing;
 mod status;
 mod successor;
+mod takedown;
 mod tenant;
 mod unfinished;
 mod upkeep;
@@ -291,6 +292,7 @@ impl MainCluster {
             settings: Arc::clone(self) as _,
             invitations: Arc::clone(self) as _,
             jobs: Arc::clone(self) as _,
+            takedown: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(&self.parts.consensus),
             tracker: Arc::clone(&self.parts.tracker),

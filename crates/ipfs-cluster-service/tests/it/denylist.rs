@@ -1,9 +1,11 @@
 //! The denylist of the cluster, changed at one real peer and obeyed at another.
 
 use crate::crdt_cluster::until;
+use crate::embedded::get;
 use crate::limits::{response, send};
 use crate::peer::{Peer, service};
 use crate::transfers::{add_at, cluster};
+use crate::tree;
 use std::io::{BufRead, BufReader, Write};
 use std::sync::{Arc, Mutex};
 
@@ -66,4 +68,18 @@ fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an
     assert_eq!(status(&peers[0], &cid), "200");
     deny(&again, &["rm", "--subscribe", &url]);
     until(&peers[0], &["health"], |health| health.starts_with("ok"));
+}
+
+#[test]
+fn proc_a_drain_moves_denied_content_which_stays_denied() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let cid = add_at(&peers[0], &places[..1], &content);
+    deny(&peers[0], &["add", &cid]);
+
+    assert_eq!(peers[1].ctl(&["peers", "rm", &places[0].id]).code, 0);
+
+    assert_eq!(status(&peers[1], &cid), "410");
+    deny(&peers[1], &["rm", &cid]);
+    assert!(get(&peers[1], &format!("/ipfs/{cid}")) == content);
 }

@@ -98,6 +98,7 @@ impl Played {
             reports: Arc::clone(self) as _,
             invitations: Arc::clone(self) as _,
             jobs: Arc::clone(self) as _,
+            takedown: Arc::clone(self) as _,
             settings: Arc::clone(self) as _,
             accounts: Arc::clone(self) as _,
             consensus: Arc::clone(self) as _,
@@ -248,6 +249,12 @@ component! {
     later cancel_job(String) -> Answer<Option<Job>>;
     later cancel_own_job(String) -> Answer<()>;
     later detach(JobReader) -> Answer<()>;
+}
+
+component! {
+    Takedown {}
+    later take_over_block(Cid) -> Option<Bytes>;
+    later hand_over_block(Cid) -> Answer<Bytes>;
 }
 
 component! {

@@ -1,0 +1,16 @@
+//! What a cluster does with content that it must not serve.
+
+use crate::errors::ClusterError;
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_types::Cid;
+
+/// The handling of such content at all members.
+#[async_trait]
+pub trait Takedown: Send + Sync + 'static {
+    /// A denied block, from a member that drains. Its pins move with all their blocks, because a rule can be a mistake.
+    async fn take_over_block(&self, cid: Cid) -> Option<Bytes>;
+
+    /// A stored block, while this peer drains. Otherwise no bytes.
+    async fn hand_over_block(&self, cid: Cid) -> Result<Bytes, ClusterError>;
+}
