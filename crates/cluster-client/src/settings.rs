@@ -3,7 +3,9 @@
 use crate::calls::escape;
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
+use cluster_types::Cid;
 use cluster_types::denylist::{Denylist, DenylistReport};
+use cluster_types::purge::Purged;
 use cluster_types::settings::{SettingsChange, SettingsReport};
 use http::Method;
 use serde_json::{Value, json};
@@ -23,6 +25,14 @@ impl Client {
     /// See [`ClientError`].
     pub async fn change_settings(&self, change: &SettingsChange) -> Result<SettingsReport, ClientError> {
         self.object(with_json(Method::PATCH, "/config", &json!(change))).await
+    }
+
+    /// Unpins a CID for all owners, and deletes it from the trash and the disk of each member.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Those of single members are in their results.
+    pub async fn purge(&self, cid: &Cid) -> Result<Vec<Purged>, ClientError> {
+        self.object(Ask::post(format!("/purge/{cid}"))).await
     }
 
     /// Returns the denylist of the cluster.

@@ -32,6 +32,7 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::explain::Announcement;
+use cluster_types::purge::Purged;
 use cluster_types::store::Datastore;
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::stream::BoxStream;
@@ -412,6 +413,11 @@ impl IpfsConnector for Embedded {
         self.delivered.settle(&*self.node.clock).await;
         self.node.blocking(|node| node.end_grace(Grace::Unpinned, Duration::ZERO)).await?;
         self.collect().await
+    }
+
+    async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
+        self.delivered.settle(&*self.node.clock).await;
+        self.node.removing(Scope::Blocks, move |node, kept| node.purge(&roots, kept)).await
     }
 
     async fn connect_swarms(&self, addresses: &[Multiaddr]) -> Result<(), ConnectorError> {

@@ -34,6 +34,7 @@ mod names;
 mod node;
 mod pins;
 mod providers;
+mod purge;
 mod repository;
 mod roots;
 mod sources;

@@ -11,6 +11,7 @@ use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_types::explain::Announcement;
+use cluster_types::purge::Purged;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -167,6 +168,10 @@ impl IpfsConnector for Metered {
 
     async fn block_to_hand_over(&self, cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
         self.inner.block_to_hand_over(cid).await
+    }
+
+    async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
+        self.inner.purge(roots).await
     }
 
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {

@@ -47,6 +47,7 @@ pub mod pin_query;
 pub mod placement;
 pub mod problem;
 pub mod protobuf;
+pub mod purge;
 pub mod rebalance;
 pub mod request;
 pub mod search;

@@ -209,6 +209,15 @@ pub(super) async fn verify(api: &RestApi, hash: Option<&str>) -> Result<Started<
     api.rpc.call::<Jobs::Verify>(Target::Local, cid).await.map_err(|error| answer::failure(&error))
 }
 
+pub(super) async fn purge(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    let cid = match query::cid(hash) {
+        Ok(cid) => cid,
+        Err(refusal) => return refusal,
+    };
+    tracing::info!(target: "restapi", %cid, by = request.user.as_ref().map(|user| &user.name), "purging a CID");
+    answer::object(api.rpc.call::<Cluster::Purge>(Target::Local, cid).await)
+}
+
 pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
     let cid = match query::cid(hash) {
         Ok(cid) => cid,

@@ -49,6 +49,7 @@ table::routes! {
     PinList: POST [Is("pins")] PIN_OWN takes [pin::OPTIONS, pin::PIN, pin::PIN_LIST],
     UnpinList: DELETE [Is("pins")] PIN_OWN takes [pin::UNPIN_LIST],
     Verify: POST [Is("pins"), Any, Is("verify")] PIN,
+    Purge: POST [Is("purge"), Any] ADMIN,
     VerifyAll: POST [Is("health"), Is("verify")] ADMIN,
     TokenCreate: POST [Is("tokens")] READ_OWN takes [TOKEN],
     Tokens: GET [Is("tokens")] READ_OWN,
@@ -102,7 +103,8 @@ impl Route {
     /// Whether its answer depends on pins that the client can have changed at another peer. New pins need not wait for those.
     pub(super) fn reads_pinset(self) -> bool {
         let only_adds = matches!(self, Self::Pin | Self::PinPath | Self::Add);
-        self.takes_owner() && !only_adds || matches!(self, Self::Verify | Self::VerifyAll | Self::VerifyJob | Self::Du)
+        self.takes_owner() && !only_adds
+            || matches!(self, Self::Verify | Self::VerifyAll | Self::VerifyJob | Self::Purge | Self::Du)
     }
 
     /// Whether the parameter `owner` limits it to the pins of a tenant.

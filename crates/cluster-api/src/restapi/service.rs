@@ -216,6 +216,7 @@ impl RestApi {
             Route::Recover => pins::recover(self, argument, &request).await,
             Route::Verify => jobs::follow(pins::verify(self, Some(argument)).await, &request).await,
             Route::VerifyAll => jobs::follow(pins::verify(self, None).await, &request).await,
+            Route::Purge => pins::purge(self, argument, &request).await,
             Route::RecoverAll => pins::recover_all(self, &request).await,
             Route::Pin => pins::pin(self, argument, &request).await,
             Route::PinPath => pins::pin_path(self, argument, &request).await,

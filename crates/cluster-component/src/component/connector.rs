@@ -8,6 +8,7 @@ use crate::ports::Block;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::explain::Announcement;
+use cluster_types::purge::Purged;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -128,6 +129,14 @@ pub trait IpfsConnector: Component {
     /// When it cannot be read.
     async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.block_get(cid).await
+    }
+
+    /// Deletes the blocks below these roots from the disk, as far as a garbage collection would.
+    ///
+    /// # Errors
+    /// As [`repo_gc`](Self::repo_gc). By default it cannot.
+    async fn purge(&self, _roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
+        Err(ConnectorError::Invalid("its IPFS connector cannot purge: run `ipfs-cluster-ctl ipfs gc`".into()))
     }
 
     /// A stored block, also if a denylist has it. It is only for the peers that take over from this one. By default none.

@@ -68,7 +68,11 @@ impl Blockstore {
         self.index_unindexed()?;
         let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let before = self.bytes();
-        if let Err(error) = self.compact(&live_bytes, &mut collected.failures) {
+        let if_worth = |number, size: u64| {
+            let live = live_bytes.get(&number).copied().unwrap_or(0);
+            (size.saturating_sub(live) > size / GARBAGE_PART).then_some(live)
+        };
+        if let Err(error) = self.compact(if_worth, &mut collected.failures) {
             collected.failures.push(format!("cannot reclaim all space: {error}"));
         }
         self.advance_generations();
@@ -94,6 +98,36 @@ impl Blockstore {
             self.sweep_rows(rows.collect::<Result<_, _>>()?, live, swept).map(drop)
         };
         Ok(self.remove_garbage(&mut roots, sweep)?.0.removed)
+    }
+
+    /// As [`remove`](Self::remove), and rewrites their segments without them.
+    pub(crate) fn erase(
+        &self,
+        cids: &[Cid],
+        roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
+    ) -> Result<Vec<Cid>, BlockError> {
+        self.sync()?;
+        let rows = cids.iter().filter_map(|cid| self.row(cid.hash()).transpose());
+        let segments: BTreeSet<u32> = rows.map(|row| row.map(|row| row.segment)).collect::<Result<_, _>>()?;
+        {
+            let _one_at_a_time = self.collecting.lock();
+            self.check_segments()?;
+            self.index_unindexed()?;
+        }
+        let removed = self.remove(cids, roots)?;
+        if removed.is_empty() {
+            return Ok(removed);
+        }
+        let _one_at_a_time = self.collecting.lock();
+        let mut failures = Vec::new();
+        let compacted = self.compact(|number, size| segments.contains(&number).then_some(size), &mut failures);
+        self.advance_generations();
+        match compacted.err().map(|error| error.to_string()).or(failures.pop()) {
+            Some(error) => Err(BlockError::Busy(format!(
+                "the blocks are removed, but their bytes can still be on the disk: {error}"
+            ))),
+            None => Ok(removed),
+        }
     }
 
     /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of
@@ -176,21 +210,21 @@ impl Blockstore {
         Ok(())
     }
 
-    /// Rewrites the segments that have much garbage. It begins with those that have the least to copy, because the
+    /// Rewrites the segments for whose number and size `to_copy` returns bytes. It begins with those that have the least to copy, because the
     /// space that they free is needed for the next ones.
-    fn compact(&self, live: &BTreeMap<u32, u64>, failures: &mut Vec<String>) -> Result<(), BlockError> {
+    fn compact(&self, to_copy: impl Fn(u32, u64) -> Option<u64>, failures: &mut Vec<String>) -> Result<(), BlockError> {
         let mut worth: Vec<(u64, u32)> = {
             let mut log = lock(&self.log);
-            let sizes =
-                log.sizes().iter().map(|(number, size)| (live.get(number).copied().unwrap_or(0), *number, *size));
-            let worth: Vec<_> = sizes.filter(|(live, _, size)| size - live.min(size) > size / GARBAGE_PART).collect();
+            let worth = Vec::from_iter(
+                log.sizes().iter().filter_map(|(number, size)| Some((to_copy(*number, *size)?, *number))),
+            );
             let last = log.sizes().last_key_value().map(|(number, _)| *number);
             // The last segment may also have blocks that were stored after the count. New blocks must go to another
             // segment from now on.
-            if worth.iter().any(|(_, number, _)| Some(*number) == last) {
+            if worth.iter().any(|(_, number)| Some(*number) == last) {
                 log.seal();
             }
-            worth.into_iter().map(|(live, number, _)| (live, number)).collect()
+            worth
         };
         worth.sort_unstable();
         // The removal of rows must be durable before the blocks are removed.

@@ -9,6 +9,7 @@ mod disk;
 mod gc_roots;
 mod import;
 mod pins;
+mod purge;
 mod repair;
 mod roots;
 mod sample;
@@ -33,6 +34,7 @@ use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_types::purge::Purged;
 use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
 };
@@ -415,6 +417,10 @@ impl IpfsConnector for IpfsHttp {
 
     fn damage(&self) -> BoxStream<'static, Damage> {
         self.reports()
+    }
+
+    async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
+        self.purge_below(&roots).await
     }
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {

@@ -26,7 +26,7 @@ pub(super) struct PinRow {
     #[serde(rename = "Cid")]
     pub(super) cid: String,
     #[serde(rename = "Type", default)]
-    kind: String,
+    pub(super) kind: String,
 }
 
 #[derive(Deserialize)]

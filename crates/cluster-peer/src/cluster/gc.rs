@@ -62,12 +62,16 @@ impl MainCluster {
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
         self.check_collectable().await?;
         self.release_former().await?;
-        let _errors_only_leave_garbage =
-            in_time(&*self.parts.clock, UNPINNED_WITHIN, self.settle_early_uploads()).await;
-        let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
+        self.let_unpins_finish().await;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
+    }
+
+    pub(super) async fn let_unpins_finish(&self) {
+        let _errors_only_leave_garbage =
+            in_time(&*self.parts.clock, UNPINNED_WITHIN, self.settle_early_uploads()).await;
+        let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
     }
 
     /// Unpins what the daemon has kept from before a cleanup or an import, once the pinset is back and lacks it.
@@ -115,7 +119,7 @@ impl MainCluster {
     }
 
     /// Fails while the pins of the daemon lack content that the pinset wants.
-    async fn check_collectable(&self) -> Result<(), ClusterError> {
+    pub(super) async fn check_collectable(&self) -> Result<(), ClusterError> {
         self.wait_while(Self::lacks_pinset).await?;
         if !self.sharding.audit().await?.missing.is_empty() {
             return Err(ClusterError::NotReady(

@@ -53,12 +53,17 @@ impl MainCluster {
         stream::once(lists).try_flatten().boxed()
     }
 
-    /// The trash, unless this peer has all changes that were acknowledged. One of them can restore or renew a pin.
+    /// The trash, unless this peer has all changes that were acknowledged. One of them can restore or renew a pin. A
+    /// purge keeps it in any case.
     async fn restorable(&self) -> PageStream<Cid, ClusterError> {
-        if self.config.follower_mode || !self.feed.is_open() || self.has_acknowledged_changes().await {
+        if self.config.follower_mode || !self.feed.is_open() {
             return stream::empty().boxed();
         }
-        tracing::warn!("{TRASH_KEPT}");
+        if !self.has_acknowledged_changes().await {
+            tracing::warn!("{TRASH_KEPT}");
+        } else if self.purging.try_lock().is_ok() {
+            return stream::empty().boxed();
+        }
         Arc::clone(&self.feed).removed_cids()
     }
 

@@ -170,6 +170,8 @@ pub struct MainCluster {
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
+    /// Held during a purge, which must not take the content of the trash with it.
+    purging: tokio::sync::Mutex<()>,
     /// Whether it did not answer before that either. Other peers then do not count its copies.
     daemon_is_down: AtomicBool,
     /// Whether this peer is no longer a member: it was removed, or it left.
@@ -259,6 +261,7 @@ impl MainCluster {
             awaited: Mutex::default(),
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
+            purging: tokio::sync::Mutex::default(),
             daemon_answers: AtomicBool::new(false),
             daemon_is_down: AtomicBool::new(false),
             removed,

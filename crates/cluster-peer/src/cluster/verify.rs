@@ -79,7 +79,7 @@ impl MainCluster {
     }
 
     /// With crdt, the peers of the consensus lack the members that are missing.
-    async fn all_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+    pub(super) async fn all_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         Ok(&self.parts.consensus.peers().await? | &self.roster.voters().await?)
     }
 

@@ -9,7 +9,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::feed::trash::{self, Trash};
 use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
-use cluster_types::store::StoreError;
+use cluster_types::store::{Batch, StoreError};
 use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use futures::future::{join_all, try_join_all};
@@ -60,6 +60,17 @@ impl Feed {
             Ok(page.map(|page| (page.iter().map(|removed| removed.pin.cid).collect(), (this, query))))
         });
         pages.boxed()
+    }
+
+    /// Takes these CIDs out of the trash, durably. Returns those that it has had, and their parts.
+    pub(crate) async fn purge(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
+        self.catch_up().await?;
+        blocking(|| {
+            let mut batch = Batch::new();
+            let found = Trash::load(&*self.store)?.purge(&*self.store, cids, &mut batch)?;
+            self.store.write(batch).and_then(|()| self.store.sync())?;
+            Ok(found)
+        })
     }
 
     fn next_removed(&self, query: &mut TrashQuery) -> Result<Option<Vec<Removed>>, ClusterError> {

@@ -12,6 +12,7 @@ use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, Scrub
 use crate::job::JobsReport;
 use crate::metric::nanos;
 use crate::problem::Problem;
+use crate::purge::Purged;
 use crate::settings::UsedValues;
 use crate::trash::{Removed, TrashQuery};
 use crate::{
@@ -178,6 +179,8 @@ as_json! {
     UsedValues, "settings";
     Standing, "standing of a peer";
     JobsReport, "list of jobs";
+    (Cid, PeerId), "order to purge";
+    Purged, "result of a purge";
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";

@@ -10,6 +10,11 @@ pub(crate) enum Deny {
     Add(Entries),
     /// Remove rules or subscriptions
     Rm(Entries),
+    /// Unpin a CID, and delete it from the trash and the disk of each peer, for good. Exit code 3: a peer still has some of it
+    Purge {
+        /// CID of the content. Deny it first, so that nobody brings it back
+        cid: cluster_types::Cid,
+    },
 }
 
 #[derive(Debug, Args)]

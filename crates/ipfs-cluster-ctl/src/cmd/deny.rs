@@ -1,4 +1,4 @@
-//! `deny`: lists and changes the denylist of the cluster.
+//! `deny`: lists and changes the denylist of the cluster, and purges content.
 
 use super::Context;
 use crate::cli::{Deny, Encoding, Entries};
@@ -6,8 +6,17 @@ use crate::failure::Failure;
 use crate::format::{Show, settings};
 use cluster_types::denylist::Denylist;
 
+/// The exit code if a peer can still have purged content.
+const NOT_GONE: u8 = 3;
+
 pub(super) async fn run(Context { client, encoding, .. }: &Context, command: Deny) -> Result<(), Failure> {
     let report = match &command {
+        Deny::Purge { cid } => {
+            let results = client.purge(cid).await?;
+            results.iter().for_each(|purged| purged.show(*encoding));
+            let is_gone = results.iter().all(|purged| purged.kept_blocks == 0 && purged.error.is_empty());
+            return if is_gone { Ok(()) } else { Err(Failure::Shown(NOT_GONE)) };
+        }
         Deny::Ls => client.denylist().await?,
         Deny::Add(entries) => client.denylist_add(&list_of(entries)).await?,
         Deny::Rm(entries) => client.denylist_remove(&list_of(entries)).await?,

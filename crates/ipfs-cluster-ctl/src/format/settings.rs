@@ -19,6 +19,22 @@ impl Text for cluster_types::denylist::DenylistReport {
     }
 }
 
+impl Text for cluster_types::purge::Purged {
+    fn text(&self) -> String {
+        let peer =
+            self.peer.filter(|_| self.peername.is_empty()).map_or(self.peername.clone(), |peer| peer.to_string());
+        let result = match self.error.as_str() {
+            "" => format!("blocks: {} deleted, {} kept", self.removed_blocks, self.kept_blocks),
+            error => format!("FAILED: {error}"),
+        };
+        let unnamed = (self.kept_blocks > 0 && self.kept_by.is_empty())
+            .then(|| "the trash, an upload or an unfinished pin".to_owned());
+        let keepers =
+            self.kept_by.iter().map(ToString::to_string).chain(unnamed).map(|root| format!("    > kept for {root}\n"));
+        one_line(&format!("{peer} | {result}")) + &String::from_iter(keepers)
+    }
+}
+
 impl Text for SettingsReport {
     fn text(&self) -> String {
         let line = |setting: &Setting| {

@@ -1,9 +1,10 @@
 //! The denylist of the cluster, changed at one real peer and obeyed at another.
 
 use crate::crdt_cluster::until;
-use crate::embedded::get;
+use crate::embedded::{add, get};
 use crate::limits::{response, send};
 use crate::peer::{Peer, service};
+use crate::place::Place;
 use crate::transfers::{add_at, cluster};
 use crate::tree;
 use std::io::{BufRead, BufReader, Write};
@@ -82,4 +83,47 @@ fn proc_a_drain_moves_denied_content_which_stays_denied() {
     assert_eq!(status(&peers[1], &cid), "410");
     deny(&peers[1], &["rm", &cid]);
     assert!(get(&peers[1], &format!("/ipfs/{cid}")) == content);
+}
+
+fn has_bytes(place: &Place, bytes: &[u8]) -> bool {
+    let files = std::fs::read_dir(place.path().join("embedded/segments")).expect("listed").flatten();
+    files.flat_map(|file| std::fs::read(file.path())).any(|file| file.windows(bytes.len()).any(|part| part == bytes))
+}
+
+#[test]
+fn proc_a_purge_deletes_the_bytes_everywhere_and_keeps_those_of_other_pins_and_of_the_trash() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let [content, other] = [tree::bytes(1, 270_000), tree::bytes(2, 600_000)];
+    let [cid, sharing, trashed] = [&content[..], &content[..265_000], &other].map(|it| add_at(&peers[0], &places, it));
+    assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &trashed]).code, 0);
+    deny(&peers[0], &["add", &cid]);
+    assert!(places.iter().all(|place| has_bytes(place, &content[269_900..])));
+
+    let run = peers[1].ctl(&["deny", "purge", &cid]);
+
+    let line = format!("2 deleted, 1 kept\n    > kept for {sharing}\n");
+    assert_eq!((run.code, run.stdout.matches(&line).count()), (3, 2), "{run:?}");
+    assert!(places.iter().all(|place| !has_bytes(place, &content[269_900..])));
+    assert!(peers.iter().all(|peer| !peer.ctl(&["pin", "trash"]).stdout.contains(&cid)));
+    assert_eq!(peers[0].ctl(&["pin", "restore", &trashed]).code, 0);
+    assert!([trashed, sharing].map(|cid| get(&peers[0], &format!("/ipfs/{cid}"))) == [&other, &content[..265_000]]);
+}
+
+#[test]
+fn proc_a_purge_of_shards_names_a_member_that_is_down_and_reaches_it_when_it_is_repeated() {
+    let (places, mut peers) = cluster(&[&service, &service], |_| {});
+    let content = tree::bytes(1, 900_000);
+    let file = places[0].path().join("file");
+    std::fs::write(&file, &content).expect("written");
+    let cid = add(
+        &peers[0],
+        &["--wait", "--shard", "--shard-size=300000", "--replication=2", file.to_str().expect("a path")],
+    );
+    peers[1].stop();
+    assert_eq!(peers[0].ctl(&["deny", "purge", &cid]).code, 3);
+    let _again = peers[1].again();
+
+    until(&peers[0], &["deny", "purge", &cid], |results| results.matches(" 0 kept").count() == 2);
+
+    assert!(places.iter().all(|place| content.chunks(262_144).all(|chunk| !has_bytes(place, &chunk[..100]))));
 }

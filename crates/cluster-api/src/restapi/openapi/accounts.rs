@@ -39,6 +39,9 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
     let jobs = json!({"type": "array", "items": {"$ref": "#/components/schemas/Job"}});
     schemas["Jobs"] =
         object(json!({"jobs": jobs, "workers": {"type": "array", "items": worker}, "unanswered": members}));
+    schemas["Purged"] = object(json!({
+        "peer": text, "peername": text, "removed_blocks": number, "kept_blocks": number, "kept_by": texts, "error": text,
+    }));
     schemas["Invitation"] = object(json!({"command": text, "address": text, "code": text, "expires_at": text}));
     schemas["Settings"] = object(json!({"settings": {"type": "array", "items": setting}, "unanswered": members}));
     let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});

@@ -58,6 +58,7 @@ fn row(route: Route) -> Row {
         Route::BackupVerifyJob => ("Verify the backups in the background", One("Job")),
         Route::PruneJob => ("Remove old backups in the background", One("Job")),
         Route::RestoreJob => ("Restore pins in the background", One("Job")),
+        Route::Purge => ("Unpin a CID, and delete it from the trash and the disk of each member", Array("Purged")),
         Route::Invite => ("Invite a machine", One("Invitation")),
         Route::Setting => ("Get one setting of the cluster", One("Settings")),
         Route::SettingsChange => ("Change settings at all peers", One("Settings")),

@@ -280,3 +280,18 @@ fn proc_known_damage_at_a_kubo_outlives_a_cleanup_and_a_snapshot_from_before_it_
         until_damaged(&peer, &cid);
     }
 }
+
+#[test]
+fn proc_a_purge_at_a_kubo_names_the_pin_that_keeps_a_block_and_spares_the_trash() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let content = tree::bytes(1, 270_000);
+    let [cid, sharing, trashed] = [&content[..], &content[..265_000], b"other"].map(|it| pin(&peer, &kubo, &[], it));
+    let files = [&cid, &trashed].map(|cid| kubo.file_of(cid));
+    assert_eq!(peer.ctl(&["pin", "rm", "--wait", &trashed]).code, 0);
+
+    let run = peer.ctl(&["deny", "purge", &cid]);
+
+    assert!(run.stdout.ends_with(&format!("2 deleted, 1 kept\n    > kept for {sharing}\n")), "{run:?}");
+    assert_eq!(files.map(|file| file.exists()), [false, true]);
+}
