@@ -23,6 +23,7 @@ mod import;
 mod ipfs_api;
 mod ipfs_network;
 mod ipfs_options;
+mod jobs;
 mod limits;
 mod links;
 mod lists;
