@@ -83,3 +83,21 @@ fn proc_a_url_keeps_its_prefix_and_warnings_are_printed() {
     assert!(run.stderr.starts_with("warning: column \"x\" is ignored\n"), "{run:?}");
     assert!(server.join().expect("a request")[0].starts_with("POST /cluster/pins?"));
 }
+
+#[test]
+fn proc_a_name_stands_for_its_pin_only_if_it_is_unique_and_no_cid() {
+    let (places, peers) = crate::transfers::cluster(&[&crate::peer::service], |_| {});
+    let [first, second] = [b"first!", b"second"].map(|content| crate::transfers::add_at(&peers[0], &places, content));
+    let run = |line: &str| peers[0].ctl(&Vec::from_iter(line.split(' ')));
+    run(&format!("pin set --name demo {first} {second}"));
+    assert!(run("pin rm demo").stderr.contains("several pins"));
+
+    run(&format!("pin set --name {first} {second}"));
+
+    assert_eq!([run("cat demo").stdout, run(&format!("cat {first}")).stdout], ["first!"; 2]);
+    for command in ["status", "explain", "verify", "recover", "pin ls", "pin set --metadata a=b", "pin rm"] {
+        let [other, exact] = ["dem", "demo"].map(|name| run(&format!("{command} {name}")));
+        assert!(other.code == 1 && exact.code == 0 && !exact.stdout.contains(&second), "{other:?} {exact:?}");
+    }
+    assert!(run("pin ls").stdout.starts_with(&second));
+}
