@@ -1,11 +1,66 @@
 //! Trust by invitation, and its end, also under partitions.
 
+use super::Kind;
 use super::cluster::Cluster;
+use super::oracle::Rules;
 use super::peer::{Peer, Setup, name_of, setup};
 use cluster_component::component::{Accounts as _, Invitations as _, Members as _, Pins as _, Reports as _};
+use cluster_testkit::Scheduler;
 use cluster_types::account::HAS_USERS;
 use cluster_types::{PeerId, Pin};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
+
+/// The invitations and removals in a simulated world, of a machine that never starts.
+#[derive(Default)]
+pub(super) struct Guests {
+    calls: usize,
+    /// The peers that have acknowledged the removal of its trust.
+    removed_at: Arc<Mutex<Vec<usize>>>,
+}
+
+const GUEST: usize = 9;
+
+fn has_record(peer: &Peer, kind: &str) -> bool {
+    peer.consensus().state().record(&format!("trust/{kind}/{}", name_of(GUEST))).is_ok_and(|record| record.is_some())
+}
+
+impl Guests {
+    pub(super) fn call(&mut self, scheduler: &Scheduler, peers: &[Peer], at: usize) {
+        let Some(cluster) = peers[at].cluster() else { return };
+        self.calls += 1;
+        let removes = self.calls.is_multiple_of(2) && has_record(&peers[at], "given");
+        let removed_at = Arc::clone(&self.removed_at);
+        let guest = name_of(GUEST);
+        scheduler.note(|| format!("peer {at} {} a guest", if removes { "removes" } else { "invites" }));
+        peers[at].serve(scheduler, async move {
+            if !removes {
+                drop((cluster.invite(guest, Duration::from_secs(60)).await, cluster.admit(guest, guest).await));
+            } else if cluster.peer_remove(guest).await.is_ok() {
+                removed_at.lock().push(at);
+            }
+        });
+    }
+
+    /// All members agree on its trust, and none has any after a removal. A follower learns nothing.
+    pub(super) fn check(&self, rules: Rules, peers: &[Peer]) -> Result<(), String> {
+        let (followers, members): (Vec<_>, Vec<_>) =
+            peers.iter().filter(|peer| peer.is_up()).partition(|peer| peer.setup.follows);
+        let trusts = |peer: &&Peer| match rules.kind {
+            Kind::Crdt => peer.consensus().trusts(&name_of(GUEST)),
+            Kind::Raft => !has_record(peer, "ended"),
+        };
+        let trust = Vec::from_iter(members.iter().map(trusts));
+        let is_removed = self.removed_at.lock().iter().any(|at| rules.lost != Some(*at));
+        if trust.iter().any(|it| *it != trust[0] || *it && is_removed)
+            || followers.iter().any(|peer| has_record(peer, "given"))
+        {
+            return Err(format!("the trust in the guest is {trust:?} after removals at {:?}", self.removed_at.lock()));
+        }
+        Ok(())
+    }
+}
 
 /// Four peers whose files trust only the first two.
 fn strict(seed: u64) -> Cluster {

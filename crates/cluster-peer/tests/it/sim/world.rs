@@ -56,6 +56,7 @@ pub(super) struct World {
     clients: Clients,
     name: Name,
     settings: super::settings::Changes,
+    guests: super::invitations::Guests,
     /// An export from some moment, which is imported at the end.
     export: Option<Vec<Requests>>,
     /// What the daemon of the first peer held when that imported. It stays until a garbage collection at which all earlier
@@ -121,6 +122,7 @@ impl World {
             clients,
             name,
             settings: Default::default(),
+            guests: Default::default(),
             export: None,
             held_at_import: None,
             embeds,
@@ -219,6 +221,7 @@ impl World {
                 self.export = Some(self.peers[number].export());
             }
             6 => self.settings.call(&self.scheduler, &self.peers, number),
+            7 => self.guests.call(&self.scheduler, &self.peers, number),
             5 if self.planted == Planted::LostShard && self.peers[number].is_up() => {
                 let consensus = self.peers[number].consensus();
                 let mut pins = self.peers[number].export().into_iter().filter_map(|requests| requests.pin());
@@ -251,6 +254,7 @@ impl World {
         }
         self.peers.iter().try_for_each(Peer::check_derived)?;
         self.settings.check(self.rules(), &self.peers)?;
+        self.guests.check(self.rules(), &self.peers)?;
         let exports: Vec<_> = self.peers.iter().filter(|peer| peer.is_up()).map(Peer::export).collect();
         if exports.iter().any(|export| *export != exports[0]) {
             return Err("the peers have the same pins, but different requests".into());
