@@ -11,7 +11,7 @@ use std::process::Command;
 
 const KUBO: &str = "/ip4/10.0.0.9/tcp/5001";
 
-fn shell_with_programs() -> Command {
+pub(super) fn shell_with_programs() -> Command {
     shell(sibling_program("ipfs-cluster-ctl").parent().expect("a folder"))
 }
 

@@ -7,6 +7,7 @@ mod invitations;
 mod join;
 mod operating;
 mod package;
+mod production;
 
 use crate::machines::Machines;
 use crate::peer::{CtlRun, ctl, look_again, service};
