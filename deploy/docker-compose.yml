@@ -45,4 +45,14 @@ services:
       CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs2/tcp/5001
       CLUSTER_IPFSPROXY_NODEMULTIADDRESS: /dns4/ipfs2/tcp/5001
     volumes: ["cluster2:/data/ipfs-cluster"]
+  # Runs once. For example: SETTINGS="replication_factor_min 2 replication_factor_max 2"
+  settings:
+    build: {context: .., dockerfile: deploy/Dockerfile}
+    depends_on: [cluster0]
+    entrypoint: [/bin/sh, -fc, "[ -z \"$$SETTINGS\" ] || exec /bin/sh /settings.sh $$SETTINGS"]
+    environment:
+      CLUSTER_HOST: http://cluster0:9094
+      CLUSTER_CREDENTIALS: ${CLUSTER_CREDENTIALS:-}
+      SETTINGS: ${SETTINGS:-}
+    volumes: ["./helm/scripts/settings.sh:/settings.sh:ro"]
 volumes: {ipfs0: , ipfs1: , ipfs2: , cluster0: , cluster1: , cluster2: }

@@ -15,6 +15,13 @@ replication:
   min: -1
   max: -1
 
+# Settings of the cluster, such as `{replication_factor_min: 2, replication_factor_max: 3, scrub_interval: 168h}`. They win over `replication`
+# and `env`, and a change restarts no peer. One that you remove here stays until `ipfs-cluster-ctl config unset`.
+settings: {}
+
+# The URLs of denylists for the embedded nodes. One that you remove here stays until `ipfs-cluster-ctl deny rm --subscribe`.
+denylists: []
+
 # The volume of each peer, for its identity, its pinset and the blocks of its embedded node. Fixed after the installation.
 storage:
   size: 100Gi

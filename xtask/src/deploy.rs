@@ -7,7 +7,7 @@ use std::process::Command;
 /// Values that together enable every part of the chart.
 const CHART_VALUES: [&str; 2] = [
     "--set=image=any,public=true,metrics.enabled=true,storage.className=fast,env.CLUSTER_EMBEDDED_COPYMAX=1MB",
-    "--set=image=any,kubo.enabled=true,existingSecret=own,networkPolicy.enabled=false",
+    "--set=image=any,kubo.enabled=true,settings.feed_events=1000000,existingSecret=own,networkPolicy.enabled=false",
 ];
 
 /// Returns a notice for each program that is missing.

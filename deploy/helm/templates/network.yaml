@@ -41,7 +41,7 @@ spec:
     matchLabels: {{- include "ipfs-cluster.peerLabels" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # The other peers, and the drain.
+    # The other peers, and the jobs.
     - from:
         - podSelector:
             matchLabels: {{- include "ipfs-cluster.labels" . | nindent 14 }}
