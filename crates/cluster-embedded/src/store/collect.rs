@@ -268,7 +268,7 @@ impl Blockstore {
             }
         }
         copy.write(self)?;
-        // Behind a record whose length is damaged, only the index finds the good ones.
+        // Only the index knows which blocks were in a damaged part.
         let length =
             self.disks.with_file(number, Calls::metadata).map_err(refused)?.len().max(self.index.length(number)?);
         let damage_at = scan.skipped.unwrap_or(scan.offset());

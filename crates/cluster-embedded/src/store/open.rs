@@ -69,7 +69,7 @@ impl Blockstore {
         if let Err(error) = index.set_lengths(grown.map(|(number, size)| (*number, *size))) {
             tracing::warn!(%error, "cannot record the lengths of the segments; the next start retries");
         }
-        // New blocks must not follow a damaged one, behind which they may not be found after a crash.
+        // New blocks do not go into a file that has proved bad.
         let is_whole = |(last, size): (&u32, &u64)| !suspects.contains_key(last) && synced.get(last) <= Some(size);
         let resumes = sizes.last_key_value().is_some_and(is_whole);
         // Segments before the checkpoint are not checked after a crash, and rows can refer to a missing segment.

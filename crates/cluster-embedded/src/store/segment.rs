@@ -12,8 +12,9 @@ pub mod fuzzing;
 
 use super::calls::{Calls, Reader};
 use super::log::Entry;
+use bytes::{Buf, BytesMut};
 use cid::multihash::Multihash;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 /// The first bytes of a segment. The last of them is the version of the format.
@@ -145,6 +146,8 @@ pub(super) fn number_of(name: &str) -> Option<u32> {
 /// Reads the records of a segment in order.
 pub(super) struct Scan<R = BufReader<Reader>> {
     file: R,
+    /// What was read from the file, and not passed yet.
+    ahead: BytesMut,
     offset: u64,
     /// Whether the file begins as a segment must.
     pub(super) has_magic: bool,
@@ -159,7 +162,7 @@ impl Scan {
     }
 }
 
-impl<R: Read> Scan<R> {
+impl<R: BufRead> Scan<R> {
     fn new(mut file: R) -> io::Result<Self> {
         let mut magic = [0; MAGIC.len()];
         file.read_exact(&mut magic)?;
@@ -167,7 +170,7 @@ impl<R: Read> Scan<R> {
         if !has_magic && magic.split_last().map(|(_, name)| name) == MAGIC.split_last().map(|(_, name)| name) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it was written by another version"));
         }
-        Ok(Self { file, offset: MAGIC.len() as u64, has_magic, skipped: None })
+        Ok(Self { file, ahead: BytesMut::new(), offset: MAGIC.len() as u64, has_magic, skipped: None })
     }
 
     /// The offset of the next record. At the end, this is the end of the last complete record.
@@ -175,40 +178,48 @@ impl<R: Read> Scan<R> {
         self.offset
     }
 
-    /// Reads the next whole record, also behind damaged ones. Returns `None` at the end, or at a damaged length.
+    /// Reads the next whole record. Behind damage, one can begin at any byte. Returns `None` if there is no further one.
     pub(super) fn next_good(&mut self) -> io::Result<Option<Record>> {
         let mut at = self.offset;
-        while let Some(bytes) = self.next_bytes()? {
-            let (is_behind_damage, length) = (at > self.offset, bytes.len() as u64);
-            at += length;
-            // A damaged length can lead into the data of a block, which can look like records.
-            let is_doubtful = is_behind_damage || self.skipped.is_some();
-            if let Some(record) = Record::parse(bytes).filter(|record| !is_doubtful || record.matches_hash()) {
-                self.skipped = self.skipped.or(is_behind_damage.then_some(self.offset));
-                self.offset = at;
+        while self.peek(HEAD)?.is_some() {
+            let skipped = self.skipped.or((at > self.offset).then_some(self.offset));
+            // The search leads through the data of a block, which can look like records.
+            if let Some(record) = self.record_here()?.filter(|record| skipped.is_none() || record.matches_hash()) {
+                self.ahead.advance(record.bytes.len());
+                self.offset = at + record.bytes.len() as u64;
+                self.skipped = skipped;
                 return Ok(Some(record));
             }
+            self.ahead.advance(1);
+            at += 1;
         }
         Ok(None)
     }
 
-    /// Reads as many bytes as the next header announces.
-    fn next_bytes(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let mut bytes = vec![0; HEAD];
-        if !read_whole(&mut self.file, &mut bytes)? {
+    fn record_here(&mut self) -> io::Result<Option<Record>> {
+        let Some((length, hash_len)) = self.peek(HEAD)?.and_then(|head| lengths(head.first_chunk()?)) else {
+            return Ok(None);
+        };
+        // This spares most bytes of a search the checksum.
+        let is_key = |bytes: &[u8]| Key::from_bytes(bytes).is_ok_and(|key| key.size() > 0);
+        if !self.peek(HEAD + hash_len)?.is_some_and(|head| is_key(&head[HEAD..])) {
             return Ok(None);
         }
-        let Some((length, hash_len)) = bytes.first_chunk().and_then(lengths) else { return Ok(None) };
-        bytes.resize(record_len(hash_len, length) as usize, 0);
-        Ok(read_whole(&mut self.file, &mut bytes[HEAD..])?.then_some(bytes))
+        Ok(self.peek(record_len(hash_len, length) as usize)?.and_then(|bytes| Record::parse(bytes.to_vec())))
     }
-}
 
-fn read_whole(file: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool> {
-    match file.read_exact(bytes) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        Err(error) => Err(error),
+    /// The next bytes, unless the file ends before.
+    fn peek(&mut self, count: usize) -> io::Result<Option<&[u8]>> {
+        while self.ahead.len() < count {
+            let more = self.file.fill_buf()?;
+            let length = more.len();
+            if length == 0 {
+                break;
+            }
+            self.ahead.extend_from_slice(more);
+            self.file.consume(length);
+        }
+        Ok(self.ahead.get(..count))
     }
 }
 

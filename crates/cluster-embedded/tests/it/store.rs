@@ -303,6 +303,23 @@ fn the_last_segment_is_not_truncated_at_a_damaged_block_followed_by_others() {
 }
 
 #[test]
+fn the_blocks_behind_a_bad_sector_are_found_without_an_index() {
+    for (at, byte) in [(0, 0), (8, 0xff), (13, 1)] {
+        let folder = tempfile::tempdir().expect("temp folder");
+        let store = open(folder.path(), &Arc::new(MemoryStore::new()));
+        let [first, second] = [24, 25].map(|seed| blocks(seed, 9_000).1);
+        put(&store, &first);
+        put(&store, &second);
+        drop(store);
+        let mut bytes = std::fs::read(first_segment(folder.path())).expect("read");
+        bytes[at..4_096].fill(byte);
+        std::fs::write(first_segment(folder.path()), bytes).expect("written");
+
+        assert!(has_all(&open(folder.path(), &Arc::new(MemoryStore::new())), &second), "{at}");
+    }
+}
+
+#[test]
 fn a_block_is_stored_once_and_checked() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
