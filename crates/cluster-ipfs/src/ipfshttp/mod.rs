@@ -7,6 +7,7 @@
 mod blocks;
 mod disk;
 mod gc_roots;
+mod hashes;
 mod import;
 mod pins;
 mod purge;

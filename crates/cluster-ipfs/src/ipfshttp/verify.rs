@@ -10,7 +10,6 @@ use cluster_component::refusal::{DaemonRefusal, RefusalCause};
 use cluster_component::tasks::blocking;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use dag::check::{CheckWalk, Checked};
-use dag::hash::{HashFunction, Naming};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::sync::Arc;
@@ -54,11 +53,11 @@ impl Stored {
     }
 
     pub(super) fn of(cid: &Cid, data: Bytes) -> Self {
-        let matches = || dag::hash::verify(cid, &data);
+        let matches = || super::hashes::matches(cid, &data);
         match if data.len() >= LARGE_BYTES { blocking(matches) } else { matches() } {
-            true => Self::Good(data),
-            false if can_hash(cid) => Self::Corrupt,
-            false => Self::Unchecked(data),
+            Some(true) => Self::Good(data),
+            Some(false) => Self::Corrupt,
+            None => Self::Unchecked(data),
         }
     }
 }
@@ -209,10 +208,4 @@ pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
         walk.found_whole();
     }
     Ok((is_checked || !verified.is_whole()).then_some(verified))
-}
-
-/// Whether the hash in this CID can be computed here. Kubo also accepts SHA-1 and shortened hashes.
-fn can_hash(cid: &Cid) -> bool {
-    let size = |hash| Naming { inline: None, version_1: true, hash }.cid(dag::RAW, &[]).hash().size();
-    HashFunction::of(cid).is_some_and(|hash| size(hash) == cid.hash().size())
 }

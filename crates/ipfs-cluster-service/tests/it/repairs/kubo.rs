@@ -295,3 +295,22 @@ fn proc_a_purge_at_a_kubo_names_the_pin_that_keeps_a_block_and_spares_the_trash(
     assert!(run.stdout.ends_with(&format!("2 deleted, 1 kept\n    > kept for {sharing}\n")), "{run:?}");
     assert_eq!(files.map(|file| file.exists()), [false, true]);
 }
+
+#[test]
+fn proc_copies_with_the_rare_hash_functions_of_kubo_are_checked_too() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, peer) = peer_of(&kubo, "720h");
+    let file = place.path().join("block");
+    fs::write(&file, "content").expect("written");
+    for (hash, bytes) in
+        [("sha1", "20"), ("blake2b-160", "20"), ("sha2-256", "24"), ("blake3", "48"), ("shake-256", "64")]
+    {
+        let cid = kubo.ask(&["block", "put", "--mhtype", hash, "--mhlen", bytes, file.to_str().expect("a path")]);
+        assert_eq!(peer.ctl(&["pin", "add", "--wait", cid.trim()]).code, 0, "{hash}");
+        assert!(peer.ctl(&["verify", cid.trim()]).stdout.contains("1 whole"), "{hash}");
+
+        fs::write(kubo.file_of(cid.trim()), "rot").expect("written");
+
+        assert!(peer.ctl(&["verify", cid.trim()]).stdout.contains("1 damaged"), "{hash}");
+    }
+}
