@@ -2,18 +2,24 @@
 //! every stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for
 //! that. It copies only UnixFS roots there, so the content is linked from a directory.
 
+use super::pins::cid_of_pin;
+use super::verify::{Stored, walk};
 use super::{COLLECT, IpfsHttp, stat_call};
+use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
-use cluster_types::Cid;
+use cluster_types::{Cid, Pin, PinOptions};
+use dag::check::Checked;
 use dag::hash::Naming;
 use dag::pb::{Kind, Link, Node, UnixFs};
 use futures::{StreamExt, TryStreamExt, stream};
 
 /// The path of the directory in the mutable file system.
 const PATH: &str = "/.ipfs-cluster-spared";
+
+const PINS: &str = "pin/ls?stream=true&type=recursive";
 
 /// The links of one directory, about 250 KiB. The next directory links to it.
 const LINKS_MAX: usize = 4_096;
@@ -24,12 +30,14 @@ const LOOKUPS_AT_ONCE: usize = 8;
 impl IpfsHttp {
     /// Protects these roots, until [`stop_protecting`](Self::stop_protecting) is called.
     pub(super) async fn protect(&self, mut roots: PageStream<Cid, ConnectorError>) -> Result<(), ConnectorError> {
+        let checked = Checked::default();
         // A peer that was killed during a collection has left its directory.
         self.stop_protecting().await;
         let mut links = Vec::new();
         while let Some(page) = roots.try_next().await? {
             let stored = stream::iter(page).map(|cid| self.if_stored(cid)).buffered(LOOKUPS_AT_ONCE);
             for cid in stored.try_collect::<Vec<_>>().await?.into_iter().flatten() {
+                self.check_links(cid, &checked).await?;
                 if links.len() == LINKS_MAX {
                     links = vec![self.store_directory(&links).await?];
                 }
@@ -41,6 +49,44 @@ impl IpfsHttp {
         }
         let directory = self.store_directory(&links).await?;
         self.daemon.call(&format!("files/cp?arg=/ipfs/{directory}&arg={PATH}"), self.timeout()).await.map(drop)
+    }
+
+    /// Fails if the daemon would not find all blocks of its recursive pins.
+    pub(super) async fn check_links_of_pins(&self) -> Result<(), ConnectorError> {
+        let checked = Checked::default();
+        let listing = self.daemon.lines(PINS, self.timeout()).await;
+        let mut lines = listing.map_err(|error| of_collection(error, PINS))?;
+        // The daemon changes no pins while it lists them, so the list must end first.
+        let mut roots = Vec::new();
+        while let Some(row) = self.next_row(&mut lines).await? {
+            roots.extend(cid_of_pin(&row.cid).ok().filter(|cid| cid.codec() != dag::RAW));
+        }
+        stream::iter(roots)
+            .map(Ok)
+            .try_for_each_concurrent(LOOKUPS_AT_ONCE, |root| self.check_links(root, &checked))
+            .await
+    }
+
+    /// The daemon does not hash the blocks whose links it follows. If a damaged one can be parsed, as an empty file can, it
+    /// collects the good ones below it. It refuses by itself if one is missing.
+    async fn check_links(&self, root: Cid, checked: &Checked) -> Result<(), ConnectorError> {
+        let read = |cid: Cid| async move {
+            if cid.codec() == dag::RAW {
+                return Ok(Stored::Good(Bytes::new()));
+            }
+            match self.stored(cid).await {
+                Ok(Stored::Corrupt) => {
+                    self.report_damaged_blocks();
+                    Err(ConnectorError::Refused(format!(
+                        "nothing was collected, because the block {cid} of {root} is damaged, so that the blocks below it \
+                         can look like garbage: repair it with `ipfs-cluster-ctl verify --all`, or unpin it"
+                    )))
+                }
+                Err(error) if error.is_blocked() => Ok(Stored::Hidden),
+                stored => stored,
+            }
+        };
+        walk(&Pin::new(root, PinOptions::default()), None, Some(checked.clone()), read).await.map(drop)
     }
 
     /// An error only leaves garbage, and the next collection retries.
@@ -56,11 +102,7 @@ impl IpfsHttp {
             Ok(is_stored) => Ok(is_stored.then_some(cid)),
             // The daemon may have a block about which it refuses to answer.
             Err(ConnectorError::Daemon(_)) => Ok(Some(cid)),
-            // As in the reference, the error for a daemon that is down names the collection.
-            Err(ConnectorError::Unavailable(text)) => {
-                Err(ConnectorError::Unavailable(text.replace(&stat_call(&cid), COLLECT)))
-            }
-            Err(error) => Err(error),
+            Err(error) => Err(of_collection(error, &stat_call(&cid))),
         }
     }
 
@@ -71,5 +113,13 @@ impl IpfsHttp {
         let cid = Cid(Naming::default().cid(dag::DAG_PB, &data));
         self.put_blocks(stream::iter([Ok(Block::claimed(cid, data))]).boxed()).await?;
         Ok(cid)
+    }
+}
+
+/// As in the reference, the error for a daemon that is down names the collection instead of this call.
+fn of_collection(error: ConnectorError, call: &str) -> ConnectorError {
+    match error {
+        ConnectorError::Unavailable(text) => ConnectorError::Unavailable(text.replace(call, COLLECT)),
+        error => error,
     }
 }

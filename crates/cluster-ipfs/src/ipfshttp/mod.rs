@@ -337,6 +337,9 @@ impl IpfsConnector for IpfsHttp {
         };
         let collect = async {
             self.check_has_pins().await?;
+            if self.gc_roots.is_some() {
+                self.check_links_of_pins().await?;
+            }
             let _no_unpins = self.collecting.write().await;
             let Some(gc_roots) = &self.gc_roots else { return collect.await };
             self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;

@@ -314,3 +314,16 @@ fn proc_copies_with_the_rare_hash_functions_of_kubo_are_checked_too() {
         assert!(peer.ctl(&["verify", cid.trim()]).stdout.contains("1 damaged"), "{hash}");
     }
 }
+
+#[test]
+fn proc_a_kubo_collects_nothing_below_a_damaged_block_that_it_can_parse() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
+    let leaf = kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"));
+    fs::write(kubo.file_of(&cid), "").expect("written");
+
+    assert_eq!((peer.ctl(&["ipfs", "gc"]).code, leaf.exists()), (1, true));
+
+    until_damaged(&peer, &cid);
+}
