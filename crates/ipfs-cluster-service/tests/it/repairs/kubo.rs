@@ -74,10 +74,13 @@ fn proc_nothing_is_collected_while_a_pin_that_a_kubo_has_lost_lacks_its_root() {
 }
 
 #[test]
-fn proc_the_scrub_continues_after_a_copy_at_a_kubo_that_it_cannot_hash() {
+fn proc_the_scrub_continues_after_a_copy_at_a_kubo_whose_links_it_cannot_read() {
     let Some(kubo) = RealKubo::start("none") else { return };
-    let (_place, peer) = peer_of(&kubo, "1s");
-    pin(&peer, &kubo, &["--hash=sha1"], b"unchecked");
+    let (place, peer) = peer_of(&kubo, "1s");
+    let file = place.path().join("object");
+    fs::write(&file, "blob 1\0a").expect("written");
+    let object = kubo.ask(&["block", "put", "--cid-codec=git-raw", "--mhtype=sha1", file.to_str().expect("a path")]);
+    assert_eq!(peer.ctl(&["pin", "add", "--wait", object.trim()]).code, 0);
     let cid = pin(&peer, &kubo, &[], b"checked");
     peer.said_since();
     // The second of these passes has met both.
