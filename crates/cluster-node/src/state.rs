@@ -19,7 +19,7 @@ use cluster_crdt::offline;
 use cluster_peer::cluster::names_for_export;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::{first_pinset, former};
-use cluster_raft::offline::Pinset;
+use cluster_raft::offline::{PARTIAL_BACKUP, Pinset};
 use cluster_types::account::HAS_USERS;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
 use cluster_types::{PeerId, Pin, StateEntry, Timestamp};
@@ -225,10 +225,6 @@ impl Offline {
         if checked.count == 0 && !was_empty {
             return Err(OfflineError::Empty);
         }
-        // The file can be its own export, with only that part.
-        if self.pinset().is_ok_and(|pinset| pinset.cluster().is_partial) {
-            self.generation.iter().try_for_each(Generation::note_older)?;
-        }
         self.forget_pinset()?;
         if self.raft.is_none() && was_empty {
             first_pinset::begin(&*self.store)?;
@@ -248,6 +244,10 @@ impl Offline {
             }
             Some(raft) => {
                 self.back_up_best_effort(raft);
+                // The import can be an export of that part.
+                if raft.backups.0.join(PARTIAL_BACKUP).try_exists()? {
+                    self.generation.iter().try_for_each(Generation::note_older)?;
+                }
                 let damaged = |reason: String| StateError::Damaged { cid: "(import)".into(), reason };
                 let pins = pins.map(|row| {
                     let (_, pin) = row.map_err(|e| damaged(e.to_string()))?;
@@ -575,8 +575,9 @@ mod tests {
         state.store.write(batch).and_then(|()| state.store.sync()).expect("written");
 
         assert_eq!((state.raft_home(&me).ok(), state.awaits_pinset().ok()), (Some(None), Some(true)));
+        state.clean().expect("removed");
         drop(state);
-        assert!(import());
+        assert!(import() && !temp.path().join("raft.old.0.json").exists());
     }
 
     /// The next start must not unpin everything at the IPFS daemon before the peer has received a pinset from others.

@@ -25,6 +25,9 @@ pub const ADVICE: &str = "If a majority of the members is running without this p
  then daemon --bootstrap with the address of another member. If not, or if another member is damaged too, do not \
  remove anything: see docs/operations/recovery.md";
 
+/// The [`backup`] of a part of the log. It displaces no other one, and goes with the next.
+pub const PARTIAL_BACKUP: &str = "raft.partial.json";
+
 /// Why an operation of this module failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -251,6 +254,12 @@ fn backup_path(folder: &Path, number: usize) -> PathBuf {
 /// When the backup cannot be written; then the older ones are unchanged. Or when an older one cannot be renamed or
 /// removed.
 pub fn backup(pinset: &Pinset, folder: &Path, keep: usize) -> Result<Option<PathBuf>, OfflineError> {
+    let partial = folder.join(PARTIAL_BACKUP);
+    if pinset.cluster.is_partial {
+        write_pins(pinset, &partial)?;
+        fs::File::open(folder)?.sync_all()?;
+        return Ok(Some(partial));
+    }
     if pinset.is_empty()? && pinset.records()?.is_empty() {
         return Ok(None);
     }
@@ -265,6 +274,7 @@ pub fn backup(pinset: &Pinset, folder: &Path, keep: usize) -> Result<Option<Path
     let path = backup_path(folder, 0);
     fs::rename(new, &path)?;
     fs::File::open(folder)?.sync_all()?;
+    let _usually_there_is_none = fs::remove_file(partial);
     // There are more if `keep` was larger before.
     for number in keep.max(1).. {
         match fs::remove_file(backup_path(folder, number)) {
