@@ -7,6 +7,7 @@
 //! space), and `repairs` (of the copies that `crate::integrity` finds damaged).
 
 mod answering;
+mod backlog;
 mod compare;
 mod comparison_worker;
 pub mod config;

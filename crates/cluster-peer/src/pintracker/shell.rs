@@ -7,6 +7,7 @@
 //! recovered. Both go page by page, so that other work goes first.
 
 use super::answering::Answering;
+use super::backlog::Backlog;
 use super::confirmations::Confirmations;
 use super::following::Waiters;
 use super::pin_cache::PinCache;
@@ -115,6 +116,7 @@ pub(super) struct TrackerShell {
     pub(super) integrity: Arc<Integrity>,
     /// Notified when the daemon may have lost any pin.
     pub(super) doubts_daemon: Notify,
+    backlog: Backlog,
     reads: SharedBlocking,
     driven: parking_lot::Mutex<Driven>,
     /// The two tasks that lock `driven` most of the time wait for this first, which needs no thread.
@@ -166,6 +168,7 @@ impl TrackerShell {
             doubts_daemon: Notify::new(),
             pin_cache: PinCache::new(Arc::clone(&state)),
             state,
+            backlog: Backlog::default(),
             reads: SharedBlocking::default(),
             driven: parking_lot::Mutex::new(Driven { machine: Tracker::new(rules), rows, has_failed: false }),
             turn: tokio::sync::Mutex::default(),
@@ -397,6 +400,9 @@ impl TrackerShell {
     }
 
     async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), WorkError> {
+        if !self.backlog.wait(&*self.parts.consensus, &*self.parts.clock).await {
+            return Err(WorkError::Postponed(format!("{KEPT}: waiting for the changes that this peer has missed")));
+        }
         let pin = self.read_about(*cid, |this, cid| this.state.get(cid)).await.map_err(failure)?;
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {

@@ -75,3 +75,27 @@ fn a_pin_that_is_made_again_at_another_peer_replaces_the_acknowledged_one() {
         assert_eq!(cluster.stored(0, 1).expect("pinned").options.replication_factor_max, 1);
     }
 }
+
+#[test]
+fn an_unpin_waits_for_the_changes_that_the_peer_has_heard_of() {
+    let mut raft = founded_by(3);
+    raft.max_append_entries = 1;
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(raft), ..setup(-1, -1) });
+    cluster.run(30);
+    cluster.pin(0, 0);
+    cluster.run(10);
+    cluster.crash(2);
+    cluster.run(30);
+    cluster.ask(0, |c| async move { c.unpin(&cid(0)).await }).expect("unpinned");
+    (0..40).rev().for_each(|item| drop(cluster.pin(0, item)));
+
+    cluster.change(2, Peer::start);
+
+    let mut was_removed = false;
+    for _ in 0..3_000 {
+        cluster.scheduler.run_for(Duration::from_millis(10));
+        was_removed |= cluster.peers[2].consensus().state().contains(&cid(0)) == Ok(false);
+        assert!(cluster.peers[2].daemon.world().pins.contains_key(&cid(0)));
+    }
+    assert!(was_removed && cluster.stored(2, 0).is_some());
+}
