@@ -133,8 +133,9 @@ impl Shared {
 
     fn accept(&self, url: &str, text: &[u8]) -> Result<(), Failure> {
         let rules = Rules::parse(text, &mut |_, _| {}).map_err(Failure::NoList)?;
-        if rules.skipped > rules.count || text.trim_ascii().is_empty() {
-            return Err(Failure::NoList("it is empty, or most of its lines are invalid".into()));
+        let loses_all = rules.count == 0 && self.downloads.read().get(url).is_some_and(|last| last.rules.count > 0);
+        if rules.skipped > rules.count || text.trim_ascii().is_empty() || loses_all {
+            return Err(Failure::NoList("it has no rules, or most of its lines are invalid".into()));
         }
         let _freed_without_the_lock =
             self.downloads.write().insert(url.to_owned(), Download { rules: Arc::new(rules), failure: None });

@@ -59,7 +59,7 @@ fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an
     until(&peers[0], &["health"], |health| health.starts_with("ok"));
     assert_eq!(status(&peers[1], &cid), "410");
 
-    *text.lock().expect("a text") = "<html>Bad Gateway".into();
+    *text.lock().expect("a text") = "# Bad Gateway".into();
     peers[1].stop();
     let again = peers[1].again();
 
