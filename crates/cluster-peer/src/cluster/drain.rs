@@ -128,6 +128,10 @@ impl MainCluster {
     /// What is known about a peer that has left, or does not answer.
     async fn progress_of_gone(&self, peer: PeerId) -> Result<DrainProgress, ClusterError> {
         let has_left = self.roster.has_left(&peer).await?;
+        if has_left {
+            // Its machine can be switched off after this answer, and must have lost its trust by then.
+            let _its_worker_retries = Box::pin(self.finish_removals()).await;
+        }
         let state = if has_left { DrainState::Drained } else { DrainState::None };
         let (peername, removes) = (self.roster.name_of(&peer), has_left);
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();

@@ -26,7 +26,7 @@ impl MainCluster {
 
     /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
     /// peer, and moves the pins that it was given in its last moments.
-    async fn finish_removals(&self) -> Result<(), ClusterError> {
+    pub(super) async fn finish_removals(&self) -> Result<(), ClusterError> {
         let removals = self.removals.lock().clone();
         if removals.is_empty() {
             return Ok(());
