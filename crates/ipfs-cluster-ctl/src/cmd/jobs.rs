@@ -5,6 +5,7 @@ use crate::cli::{Encoding, JobCommand, Jobs};
 use crate::failure::Failure;
 use crate::format::{Progress, Show, jobs, settings};
 use cluster_cli::terminal::harmless;
+use cluster_types::DrainState;
 use cluster_types::job::{Job, JobKind, JobState};
 use std::time::Duration;
 
@@ -49,15 +50,17 @@ async fn list(context: &Context, shows_all: bool) -> Result<(), Failure> {
 }
 
 async fn wait(context: &Context, id: &str, bar: &Progress) -> Result<Job, Failure> {
-    let mut runner = None;
+    let mut last = None::<Job>;
     loop {
         let report = context.client.jobs().await?;
+        let runner = last.as_ref().and_then(|job| job.peer);
         match report.jobs.into_iter().find(|job| job.id.eq_ignore_ascii_case(id)) {
             Some(job) if job.state != JobState::Running => return Ok(job),
             Some(job) => {
                 bar.say(jobs::progress(&job));
-                runner = job.peer;
+                last = Some(job);
             }
+            None if let Some(job) = end_of_drain(context, last.clone()).await? => return Ok(job),
             None if report.unanswered.iter().any(|member| Some(member.peer) == runner) => {
                 bar.say("its peer does not answer".into())
             }
@@ -68,4 +71,20 @@ async fn wait(context: &Context, id: &str, bar: &Progress) -> Result<Job, Failur
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// A peer lists its drain only until that is cancelled, or the peer has left.
+async fn end_of_drain(context: &Context, last: Option<Job>) -> Result<Option<Job>, Failure> {
+    let own_drain = last.filter(|job| job.kind == JobKind::Drain && job.subject == job.peername);
+    let Some((peer, mut job)) = own_drain.and_then(|job| Some((job.peer?, job))) else { return Ok(None) };
+    let drain = context.client.peer_drain_progress(&peer).await?;
+    job.state = match drain.state {
+        DrainState::Drained => JobState::Done,
+        DrainState::None if drain.answers => JobState::Cancelled,
+        _ => return Ok(None),
+    };
+    job.seconds_left = None;
+    job.problem_count = 0;
+    job.problems.clear();
+    Ok(Some(job))
 }
