@@ -23,7 +23,7 @@ impl Node {
         }
         let mut purged = Purged::default();
         purged.removed_blocks = removed.len() as u64;
-        purged.kept_blocks = blocks.len() as u64;
+        purged.kept = blocks.values().copied().map(Cid).collect();
         if blocks.is_empty() {
             return Ok(purged);
         }

@@ -3,8 +3,8 @@
 use crate::errors::ClusterError;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::purge::Purged;
-use cluster_types::{Cid, PeerId};
+use cluster_types::Cid;
+use cluster_types::purge::{PurgeOrder, Purged};
 
 /// The handling of such content at all members.
 #[async_trait]
@@ -12,8 +12,8 @@ pub trait Takedown: Send + Sync + 'static {
     /// Unpins a CID for all owners, and has each member delete it from its trash and its disk.
     async fn purge(&self, cid: Cid) -> Result<Vec<Purged>, ClusterError>;
 
-    /// Does that at this peer, once it has the unpin of that one.
-    async fn purge_here(&self, cid: Cid, asker: PeerId) -> Result<Purged, ClusterError>;
+    /// Does that at this peer, once it has the unpin of the sender.
+    async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError>;
 
     /// A denied block, from a member that drains. Its pins move with all their blocks, because a rule can be a mistake.
     async fn take_over_block(&self, cid: Cid) -> Option<Bytes>;

@@ -36,7 +36,7 @@ use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastChec
 use cluster_types::job::{Job, JobsReport};
 use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
-use cluster_types::purge::Purged;
+use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::settings::{SettingsChange, SettingsReport, UsedValues};
@@ -286,8 +286,8 @@ rpc_table! {
         Trusted unary HandOverBlock (CidOf) -> bytes::Bytes = |c, cid| c.takedown.hand_over_block(cid);
         /// Deletes a CID at all members.
         Closed unary Purge (CidOf) -> Vec<Purged> = |c, cid| c.takedown.purge(cid);
-        /// Deletes it here, after the unpin of that peer. The reference does not have it.
-        Trusted long PurgeLocal ((CidOf, PeerId)) -> Purged = |c, (cid, asker)| c.takedown.purge_here(cid, asker);
+        /// Deletes it here, after the unpin of the sender. The reference does not have it.
+        Trusted long PurgeLocal (PurgeOrder) -> Purged = |c, order| c.takedown.purge_here(order);
         /// The values that this peer uses, once it has the changes of that one.
         Trusted unary UsedSettings (PeerId) -> UsedValues = |c, asker| c.settings.used_settings(asker);
         /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.

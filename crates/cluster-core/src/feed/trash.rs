@@ -125,35 +125,6 @@ impl Trash {
         Ok((!numbers.is_empty()).then_some(found))
     }
 
-    /// Makes the entries of these CIDs, and of their parts, invisible. Returns their CIDs, also when it is repeated.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn purge(self, store: &dyn DatastoreRead, cids: &[Cid], batch: &mut Batch) -> Result<Vec<Cid>, StoreError> {
-        let mut found = Vec::new();
-        for number in self.first..self.next {
-            let Some((Removed { owner, pin, .. }, _)) = read(store, number)? else { continue };
-            if cids.contains(&pin.cid) || owner.as_sharded().is_some_and(|(root, _)| cids.contains(&root)) {
-                found.push(pin.cid);
-            }
-        }
-        // A part also has the entry of its upload.
-        for cid in &found {
-            let mut numbers = Vec::new();
-            store.scan_prefix(Table::Feed, &of_cid(cid), &mut |_, number| {
-                numbers.push(number_in(number));
-                ControlFlow::Continue(())
-            })?;
-            for number in numbers {
-                let Some((Removed { owner, .. }, _)) = read(store, number)? else { continue };
-                if owner.as_sharded().is_none_or(|(root, _)| cids.contains(&root)) {
-                    batch.delete(Table::Feed, of_request(cid, &owner));
-                }
-            }
-        }
-        Ok(found)
-    }
-
     /// The next numbers that can match, in descending order.
     fn candidates(self, store: &dyn DatastoreRead, query: &TrashQuery) -> Result<Vec<u64>, StoreError> {
         let (range, mut numbers) = (self.first..self.next.min(query.before.unwrap_or(u64::MAX)), Vec::new());
@@ -216,6 +187,11 @@ pub fn all(store: &dyn DatastoreRead, mut query: TrashQuery) -> Result<Vec<Remov
         all.extend(page);
     }
     Ok(all)
+}
+
+/// Takes an entry out of all lists. Its row leaves in its turn.
+pub fn hide(batch: &mut Batch, removed: &Removed) {
+    batch.delete(Table::Feed, of_request(&removed.pin.cid, &removed.owner));
 }
 
 fn last_entry(store: &dyn DatastoreRead, request: &[u8]) -> Result<Option<Entry>, StoreError> {

@@ -10,25 +10,29 @@ use dag::links::Walk;
 use std::collections::HashSet;
 
 /// For how many kept blocks the daemon is asked for their pin. It walks over its pins for each.
-const ASKED_MAX: u64 = 8;
+const ASKED_MAX: usize = 8;
 
 impl IpfsHttp {
     pub(super) async fn purge_below(&self, roots: &[Cid]) -> Result<Purged, ConnectorError> {
-        // The daemon does not show what its denylist has, but collects it.
-        let stored = self.stored_below(roots).await;
-        if stored.as_ref().is_ok_and(Vec::is_empty) {
+        let stored = self.stored_below(roots).await.map_err(|error| match error.is_blocked() {
+            true => ConnectorError::Blocked(format!(
+                "{error}: the IPFS daemon unpins nothing that its own denylist has, so remove that rule first"
+            )),
+            false => error,
+        })?;
+        if stored.is_empty() {
             return Ok(Purged::default());
         }
         let mut purged = Purged::default();
         purged.error =
             self.repo_gc().await?.into_iter().map(|row| row.error).find(|error| !error.is_empty()).unwrap_or_default();
-        for cid in stored? {
+        for cid in stored {
             if !self.has_block(&cid).await? {
                 purged.removed_blocks += 1;
                 continue;
             }
-            purged.kept_blocks += 1;
-            if purged.kept_blocks <= ASKED_MAX {
+            purged.kept.push(cid);
+            if purged.kept.len() <= ASKED_MAX {
                 purged.kept_by.extend(self.pin_with(cid).await);
             }
         }

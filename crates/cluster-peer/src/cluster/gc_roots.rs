@@ -62,12 +62,14 @@ impl MainCluster {
         if self.config.follower_mode || !self.feed.is_open() {
             return stream::empty().boxed();
         }
+        let is_purging = self.purging.try_lock().is_err();
         if !self.has_acknowledged_changes().await {
             tracing::warn!("{TRASH_KEPT}");
-        } else if self.purging.try_lock().is_ok() {
+        } else if !is_purging {
             return stream::empty().boxed();
         }
-        Arc::clone(&self.feed).removed_cids()
+        // The entry of a shard does not name its root. Those of other content stay by their lists.
+        Arc::clone(&self.feed).removed_cids(!is_purging)
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.

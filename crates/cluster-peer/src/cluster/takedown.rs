@@ -1,4 +1,11 @@
 //! Implements [`Takedown`].
+//!
+//! A purge deletes the pin and the root that lead to the rest of the content. For its repetition, each peer has these empty rows:
+//!
+//! ```text
+//! peer   "purged-list/" multihash CID   a list of shards of that content
+//!        "purged-kept/" multihash CID   a block of it that has stayed
+//! ```
 
 use super::MainCluster;
 use crate::census::CALL_TIMEOUT;
@@ -9,16 +16,24 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_component::tasks::blocking;
-use cluster_types::purge::Purged;
-use cluster_types::{Cid, PeerId};
+use cluster_core::feed::trash;
+use cluster_core::pinset::sharded::Whole;
+use cluster_types::Cid;
+use cluster_types::purge::{PurgeOrder, Purged};
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
+const PINNED_AGAIN: &str = "this peer has a pin of it, which a client or a followed name can have made again";
 const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust this peer: run `ipfs-cluster-ctl ipfs gc`";
 
 #[async_trait]
 impl Takedown for MainCluster {
     async fn purge(&self, cid: Cid) -> Result<Vec<Purged>, ClusterError> {
         self.pin_log.check_writable()?;
+        let order =
+            PurgeOrder { cid, lists: self.remember_lists(cid, BTreeSet::new()).await?, by: self.parts.rpc.me() };
         for cid in both_versions(cid) {
             match self.log_unpin(&cid).await {
                 Ok(_) | Err(ClusterError::NotPinned) => {}
@@ -26,8 +41,7 @@ impl Takedown for MainCluster {
             }
         }
         let purge_at = async |peer| {
-            let answer =
-                self.parts.rpc.call::<ClusterRpc::PurgeLocal>(Target::Peer(peer), (cid, self.parts.rpc.me())).await;
+            let answer = self.parts.rpc.call::<ClusterRpc::PurgeLocal>(Target::Peer(peer), order.clone()).await;
             let mut purged = answer.unwrap_or_else(|error| {
                 let mut failed = Purged::default();
                 failed.error =
@@ -41,24 +55,28 @@ impl Takedown for MainCluster {
         Ok(join_all(self.all_members().await?.into_iter().map(purge_at)).await)
     }
 
-    async fn purge_here(&self, cid: Cid, asker: PeerId) -> Result<Purged, ClusterError> {
+    async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
-        if asker != self.parts.rpc.me() {
-            self.parts.consensus.catch_up_with(asker).await?;
+        if order.by != self.parts.rpc.me() {
+            self.parts.consensus.catch_up_with(order.by).await?;
         }
-        let mut roots = both_versions(cid);
+        let mut roots = both_versions(order.cid);
         if blocking(|| roots.iter().any(|cid| self.state.contains(cid) != Ok(false))) {
-            return Err(ClusterError::NotReady(
-                "this peer has a pin of it, which a client or a followed name can have made again",
-            ));
-        }
-        if self.feed.is_open() {
-            roots.extend(self.feed.purge(&roots).await?);
+            return Err(ClusterError::NotReady(PINNED_AGAIN));
         }
         let _spares_the_trash = self.purging.lock().await;
+        let store = &*self.parts.store;
+        roots.extend(self.remember_lists(order.cid, order.lists).await?);
+        let mut batch = Batch::new();
+        self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
+        blocking(|| store.write(batch).and_then(|()| store.sync()))?;
+        roots.extend(blocking(|| Remembered::Kept.get(store, &order.cid))?);
         self.check_collectable().await?;
         self.let_unpins_finish().await;
-        Ok(self.parts.connector.purge(roots).await?)
+        let mut purged = self.parts.connector.purge(roots).await?;
+        purged.kept_blocks = purged.kept.len() as u64;
+        blocking(|| Remembered::Kept.set(store, &order.cid, &purged.kept.drain(..).collect()))?;
+        Ok(purged)
     }
 
     async fn take_over_block(&self, cid: Cid) -> Option<Bytes> {
@@ -81,6 +99,58 @@ impl Takedown for MainCluster {
             return Ok(Bytes::new());
         }
         Ok(self.parts.connector.block_to_hand_over(&cid).await?.unwrap_or_default())
+    }
+}
+
+impl MainCluster {
+    /// Stores and returns these lists of shards, and those that the pinset, the trash or an earlier purge has for a CID.
+    async fn remember_lists(&self, cid: Cid, mut lists: BTreeSet<Cid>) -> Result<BTreeSet<Cid>, ClusterError> {
+        let cids = both_versions(cid);
+        let mut pins = Vec::from_iter(self.feed.removals_of(&cids).await?.into_iter().map(|removed| removed.pin));
+        blocking(|| {
+            for cid in &cids {
+                pins.extend(self.state.requests(cid)?.by_owner.into_values());
+            }
+            lists.extend(pins.iter().filter_map(Whole::of).map(|whole| whole.list));
+            lists.extend(Remembered::Lists.get(&*self.parts.store, &cid)?);
+            Remembered::Lists.set(&*self.parts.store, &cid, &lists)?;
+            Ok(lists)
+        })
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Remembered {
+    Lists,
+    Kept,
+}
+
+impl Remembered {
+    fn prefix(self, content: &Cid) -> Vec<u8> {
+        let kind = match self {
+            Self::Lists => b"purged-list/",
+            Self::Kept => b"purged-kept/",
+        };
+        [&kind[..], &content.hash().to_bytes()].concat()
+    }
+
+    fn get(self, store: &dyn Datastore, content: &Cid) -> Result<BTreeSet<Cid>, StoreError> {
+        let prefix = self.prefix(content);
+        let mut cids = BTreeSet::new();
+        store.scan_prefix(Table::Peer, &prefix, &mut |key, _| {
+            cids.extend(Cid::from_bytes(&key[prefix.len()..]).ok());
+            ControlFlow::Continue(())
+        })?;
+        Ok(cids)
+    }
+
+    fn set(self, store: &dyn Datastore, content: &Cid, cids: &BTreeSet<Cid>) -> Result<(), StoreError> {
+        let key = |cid: &Cid| [self.prefix(content), cid.to_bytes()].concat();
+        let before = self.get(store, content)?;
+        let mut batch = Batch::new();
+        before.difference(cids).for_each(|cid| batch.delete(Table::Peer, key(cid)));
+        cids.difference(&before).for_each(|cid| batch.put(Table::Peer, key(cid), Vec::new()));
+        store.write(batch).and_then(|()| store.sync())
     }
 }
 

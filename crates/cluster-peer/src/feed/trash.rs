@@ -9,7 +9,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::feed::trash::{self, Trash};
 use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
-use cluster_types::store::{Batch, StoreError};
+use cluster_types::store::StoreError;
 use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use futures::future::{join_all, try_join_all};
@@ -50,27 +50,30 @@ impl Feed {
         pages.boxed()
     }
 
-    /// The CIDs in the trash, with the parts of sharded content. One can come twice.
-    pub(crate) fn removed_cids(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
-        let pages = stream::try_unfold((self, TrashQuery::default()), |(this, mut query)| async move {
+    /// The CIDs in the trash, with the lists of shards, and if asked the shards. One can come twice.
+    pub(crate) fn removed_cids(self: Arc<Self>, with_shards: bool) -> PageStream<Cid, ClusterError> {
+        let pages = stream::try_unfold((self, TrashQuery::default()), move |(this, mut query)| async move {
             if query.before.is_none() {
                 this.catch_up().await?;
             }
             let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
-            Ok(page.map(|page| (page.iter().map(|removed| removed.pin.cid).collect(), (this, query))))
+            let cid =
+                |removed: &Removed| (with_shards || removed.pin.kind != PinType::Shard).then_some(removed.pin.cid);
+            Ok(page.map(|page| (page.iter().filter_map(cid).collect(), (this, query))))
         });
         pages.boxed()
     }
 
-    /// Takes these CIDs out of the trash, durably. Returns those that it has had, and their parts.
-    pub(crate) async fn purge(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
-        self.catch_up().await?;
-        blocking(|| {
-            let mut batch = Batch::new();
-            let found = Trash::load(&*self.store)?.purge(&*self.store, cids, &mut batch)?;
-            self.store.write(batch).and_then(|()| self.store.sync())?;
-            Ok(found)
-        })
+    /// The entries of these CIDs.
+    pub(crate) async fn removals_of(&self, cids: &[Cid]) -> Result<Vec<Removed>, ClusterError> {
+        let mut found = Vec::new();
+        for cid in cids.iter().filter(|_| self.is_open()) {
+            self.catch_up().await?;
+            let mut query = TrashQuery::default();
+            query.cid = Some(*cid);
+            found.extend(blocking(|| trash::all(&*self.store, query))?);
+        }
+        Ok(found)
     }
 
     fn next_removed(&self, query: &mut TrashQuery) -> Result<Option<Vec<Removed>>, ClusterError> {

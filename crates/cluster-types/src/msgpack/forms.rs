@@ -12,7 +12,7 @@ use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, Scrub
 use crate::job::JobsReport;
 use crate::metric::nanos;
 use crate::problem::Problem;
-use crate::purge::Purged;
+use crate::purge::{PurgeOrder, Purged};
 use crate::settings::UsedValues;
 use crate::trash::{Removed, TrashQuery};
 use crate::{
@@ -179,7 +179,7 @@ as_json! {
     UsedValues, "settings";
     Standing, "standing of a peer";
     JobsReport, "list of jobs";
-    (Cid, PeerId), "order to purge";
+    PurgeOrder, "order to purge";
     Purged, "result of a purge";
     Fact, "question";
     (Cid, Owner), "name of a request";

@@ -104,6 +104,7 @@ fn proc_a_purge_deletes_the_bytes_everywhere_and_keeps_those_of_other_pins_and_o
     let line = format!("2 deleted, 1 kept\n    > kept for {sharing}\n");
     assert_eq!((run.code, run.stdout.matches(&line).count()), (3, 2), "{run:?}");
     assert!(places.iter().all(|place| !has_bytes(place, &content[269_900..])));
+    assert_eq!(peers[0].ctl(&["deny", "purge", &cid]).stdout.matches("0 deleted, 1 kept").count(), 2);
     assert!(peers.iter().all(|peer| !peer.ctl(&["pin", "trash"]).stdout.contains(&cid)));
     assert_eq!(peers[0].ctl(&["pin", "restore", &trashed]).code, 0);
     assert!([trashed, sharing].map(|cid| get(&peers[0], &format!("/ipfs/{cid}"))) == [&other, &content[..265_000]]);

@@ -21,7 +21,7 @@ use cluster_types::job::{Job, JobsReport};
 use cluster_types::msgpack::Unpack;
 use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis, Problem};
-use cluster_types::purge::Purged;
+use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::settings::{SettingsChange, SettingsReport, UsedValues};
@@ -255,7 +255,7 @@ component! {
 component! {
     Takedown {}
     later purge(Cid) -> Answer<Vec<Purged>>;
-    later purge_here(Cid, PeerId) -> Answer<Purged>;
+    later purge_here(PurgeOrder) -> Answer<Purged>;
     later take_over_block(Cid) -> Option<Bytes>;
     later hand_over_block(Cid) -> Answer<Bytes>;
 }
