@@ -90,7 +90,8 @@ impl Step<'_, '_> {
                 self.note_living(&key, node, element, &row, &removed)?;
                 row.0.into_iter().for_each(|addition| change.added.insert(addition));
             } else {
-                change.removed.extend(row.dots());
+                let spared = of_roots(&row.0);
+                change.removed.extend(row.dots().filter(|dot| !spared.contains(dot)));
             }
             change.removed.extend(removed);
             news.unlogged.extend(is_new.then_some(key));
@@ -161,7 +162,11 @@ impl Step<'_, '_> {
         let row = self.pins.row(&key)?;
         let ended: Vec<_> =
             self.shown_mut(&key)?.elements.extract_if(.., |living| nodes.contains(&living.node)).collect();
-        for Living { dots, .. } in ended {
+        for Living { mut dots, .. } in ended {
+            if !is_logged {
+                let spared = &of_roots(&row.0) | &of_roots(&news.changes.of(&key).0.added.0);
+                dots.retain(|dot| !spared.contains(dot));
+            }
             for &dot in dots.iter().filter(|_| !is_logged) {
                 if row.contains(dot) || !self.pins.has_seen(&key, dot)? {
                     news.unlogged.insert(key.clone());
@@ -171,6 +176,14 @@ impl Step<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// The requests of sharded content for a part, and their placement. The reference unpins the shards of a root also if another
+/// root lists them, so these end with their own root instead.
+fn of_roots(additions: &[Addition]) -> BTreeSet<Dot> {
+    let is_of_root = |addition: &Addition| addition.owner.as_ref().is_some_and(|owner| owner.as_sharded().is_some());
+    let is_part = additions.iter().any(is_of_root);
+    additions.iter().filter(|it| is_part && (is_of_root(it) || it.owner.is_none())).map(|it| it.dot).collect()
 }
 
 /// What the node of a bridge says is in updates already.

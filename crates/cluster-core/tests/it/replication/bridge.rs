@@ -260,3 +260,23 @@ fn the_number_of_unknown_heads_that_are_followed_is_limited() {
         assert_eq!(peer.wanted().len(), followed);
     }
 }
+
+#[test]
+fn an_unpin_at_the_reference_spares_the_request_of_a_root_also_at_a_peer_that_reads_it_later() {
+    let [mut peer, mut late] = [1, 2].map(Peer::bridging);
+    let mut plain = Plain::default();
+    let root = Owner::sharded(numbered_cid(1), numbered_cid(2));
+    peer.edit([Edit::Request(root.clone(), pin(0, "shard")), Edit::Place(numbered_cid(0), vec![id(1)])]);
+    plain.meet(&mut peer);
+    let before = peer.pinset();
+
+    plain.change(numbered_cid(0), None);
+    plain.meet(&mut peer);
+    plain.meet(&mut late);
+
+    assert!(peer.pinset() == before && late.pinset() == before && plain.pinset().len() == 1);
+    peer.edit([Edit::Withdraw(numbered_cid(0), root)]);
+    plain.meet(&mut peer);
+    plain.meet(&mut late);
+    assert!(late.pinset().is_empty() && plain.pinset().is_empty());
+}
