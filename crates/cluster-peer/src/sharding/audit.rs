@@ -95,6 +95,8 @@ impl Sharding {
     ) -> Result<(), ClusterError> {
         let Some(root) = self.root_of(whole)? else { return Ok(()) };
         let owner = whole.owner();
+        // The reference ends the shared request of a shard with any root that lists it.
+        let is_bridged = self.consensus.history().is_some_and(|history| !history.waits_for.is_empty());
         if let Err(error) = &shards {
             findings.unread.insert(whole.root, error.to_string());
             // The list gets the request of its root after all shards have theirs.
@@ -113,7 +115,7 @@ impl Sharding {
                 None => {
                     findings.claimed.insert(wanted.cid);
                     let suffices = |shared: &Pin| shared.kind.is_part() && !sharded::is_below_root(shared, &root);
-                    requests.get(&Owner::SHARED).is_some_and(suffices)
+                    !is_bridged && requests.get(&Owner::SHARED).is_some_and(suffices)
                 }
             };
             if !is_settled {
