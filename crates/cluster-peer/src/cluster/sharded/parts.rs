@@ -59,7 +59,8 @@ impl MainCluster {
 
     /// Gives the parts of a cut its own requests in place of their shared ones, so that they end with it.
     pub(super) async fn adopt_shared(&self, whole: Whole) -> Result<(), ClusterError> {
-        if self.stored_requests(whole.list).await?.by_owner.contains_key(&whole.owner()) {
+        let owners = self.stored_requests(whole.list).await?.by_owner;
+        if owners.contains_key(&whole.owner()) && !owners.contains_key(&Owner::SHARED) {
             return Ok(());
         }
         let mut parts = Vec::new();
