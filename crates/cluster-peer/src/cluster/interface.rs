@@ -329,7 +329,6 @@ impl Reports for MainCluster {
 
     fn check_serving(&self) -> Result<(), ClusterError> {
         self.check_ready()?;
-        self.pin_log.check_trusted()?;
         self.check_has_any_pinset()
     }
 

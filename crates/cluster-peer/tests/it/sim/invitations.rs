@@ -168,11 +168,12 @@ fn a_peer_that_has_found_a_cluster_with_users_is_closed_until_that_trusts_it() {
 }
 
 #[test]
-fn a_peer_that_most_members_do_not_trust_takes_no_pin_and_serves_nobody() {
+fn a_peer_that_most_members_do_not_trust_takes_no_pin_but_is_ready() {
     let cluster = strict(1);
 
-    assert_eq!([0, 2].map(|at| takes_pin(&cluster, at)), [true, false]);
-    assert_eq!([0, 2].map(|at| cluster.ask(at, |c| async move { c.check_serving().is_ok() })), [true, false]);
+    assert!(!takes_pin(&cluster, 2));
+    assert_eq!(cluster.ask(2, |c| async move { c.check_serving() }), Ok(()));
+    assert!(takes_pin(&cluster, 0));
 }
 
 #[test]
