@@ -204,7 +204,9 @@ fn proc_the_content_of_a_pin_that_only_a_lost_datastore_had_is_not_collected() {
     cluster.add(vec![1]);
     cluster.wait_until_pinned();
     // A pin of the second of the loss would not count as one from before.
-    std::thread::sleep(std::time::Duration::from_secs(1));
+    let second = || std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+    let (pinned_by, cid) = (second(), &cluster.files[0].cid);
+    until(cluster.peer(1), &["pin", "ls"], |pins| pins.contains(cid) && second() > pinned_by);
     cluster.stop(1);
     cluster.add(vec![0]);
     cluster.stop(0);
