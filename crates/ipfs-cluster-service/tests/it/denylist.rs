@@ -51,6 +51,11 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
 
 #[test]
 fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an_exception() {
+    keeps_its_rules_after("<html>Bad Gateway");
+    keeps_its_rules_after("# Bad Gateway");
+}
+
+fn keeps_its_rules_after(answer: &str) {
     let (places, mut peers) = cluster(&[&service, &service], |_| {});
     let cid = add_at(&peers[0], &places, b"content");
     let text = Arc::new(Mutex::new(cid.clone()));
@@ -59,7 +64,7 @@ fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an
     until(&peers[0], &["health"], |health| health.starts_with("ok"));
     assert_eq!(status(&peers[1], &cid), "410");
 
-    *text.lock().expect("a text") = "# Bad Gateway".into();
+    *text.lock().expect("a text") = answer.into();
     peers[1].stop();
     let again = peers[1].again();
 
