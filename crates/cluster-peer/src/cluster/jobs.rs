@@ -148,7 +148,7 @@ impl MainCluster {
 
     async fn count_all_copies(&self) -> Option<u64> {
         let members = self.parts.consensus.peers().await.ok()?.len();
-        let holders = |at: &Placement| if at.minimum < 0 { members } else { at.peers.len() } as u64;
+        let holders = |at: &Placement| if at.is_everywhere() { members } else { at.peers.len() } as u64;
         Some(blocking(|| self.state.placements()).ok()?.iter().map(|(at, pins)| holders(at) * pins).sum())
     }
 }

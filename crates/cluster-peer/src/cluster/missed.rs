@@ -62,7 +62,7 @@ impl MainCluster {
         Ok(!answers.contains(&CatchUp::Unanswered))
     }
 
-    async fn catch_up_with(&self, peer: PeerId) -> Result<CatchUp, ClusterError> {
+    pub(super) async fn catch_up_with(&self, peer: PeerId) -> Result<CatchUp, ClusterError> {
         if peer == self.parts.rpc.me() {
             Ok(CatchUp::Done)
         } else {

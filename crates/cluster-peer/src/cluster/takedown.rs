@@ -57,9 +57,7 @@ impl Takedown for MainCluster {
 
     async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
-        if order.by != self.parts.rpc.me() {
-            self.parts.consensus.catch_up_with(order.by).await?;
-        }
+        self.catch_up_with(order.by).await?;
         let mut roots = both_versions(order.cid);
         if blocking(|| roots.iter().any(|cid| self.state.contains(cid) != Ok(false))) {
             return Err(ClusterError::NotReady(PINNED_AGAIN));
