@@ -8,15 +8,11 @@ use crate::place::Place;
 use crate::raft_cluster::has_all;
 use std::time::Instant;
 
-/// Waits until a peer refuses a change, and says why.
-async fn refuses_changes(peer: &Peer) {
-    let (begun, client) = (Instant::now(), peer.client());
-    loop {
-        match client.pin(&cid(0), &named("p")).await {
-            Ok(_) => look_again(begun, format_args!("it goes on to make changes")),
-            Err(error) => return assert!(error.to_string().contains("has the same identity"), "{error}"),
-        }
-    }
+/// Returns whether a peer accepts a pin. If it does not, it must say why.
+async fn accepts(peer: &Peer, number: u8) -> bool {
+    let Err(error) = peer.client().pin(&cid(number), &named("p")).await else { return true };
+    assert!(error.to_string().contains("has the same identity"), "{error}");
+    false
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,24 +26,29 @@ async fn proc_peers_with_the_same_identity_report_it_and_lose_no_acknowledged_ch
     std::fs::copy(&identities[1], &identities[2]).expect("copied");
     let neighbor = places[0].start();
     // They take changes before they have heard the others.
-    let [one, mut two] = [1, 2].map(|at| Peer::start_until(places[at].path(), &[], "IPFS is ready"));
+    let one = Peer::start_until(places[1].path(), &[], "IPFS is ready");
+    assert!(accepts(&one, 0).await);
+    let mut two = Peer::start_until(places[2].path(), &[], "IPFS is ready");
 
-    // They need some seconds to notice each other.
-    for number in 0..50 {
-        let peer = if number % 2 == 0 { &one } else { &two };
-        peer.client().pin(&cid(number), &named("p")).await.expect("acknowledged");
+    // They need some seconds to notice each other. On a slow machine, not all pins fit into these.
+    let mut acknowledged = 1;
+    for number in 1..50 {
+        acknowledged += usize::from(accepts(if number % 2 == 0 { &one } else { &two }, number).await);
     }
     for peer in [&one, &two] {
-        refuses_changes(peer).await;
+        let begun = Instant::now();
+        while peer.last_said(|line| line.contains("another running peer has the same identity (")).is_none() {
+            look_again(begun, format_args!("it does not notice the other peer"));
+        }
+        assert!(!accepts(peer, 0).await, "it goes on to make changes");
         let answer = status_of(peer, "/health/ready");
         assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("has the same identity"), "{answer}");
-        assert!(peer.last_said(|line| line.contains("another running peer has the same identity")).is_some());
     }
 
-    assert!(two.stop().success());
+    assert!(two.stop().success(), "{:#?}", two.said_since());
     std::fs::write(&identities[2], own).expect("written");
     let two = two.again();
     for peer in [&neighbor, &one, &two] {
-        has_all(peer, 50);
+        has_all(peer, acknowledged);
     }
 }
