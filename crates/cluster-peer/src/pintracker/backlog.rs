@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Changes that have not come in this time can be lost, and must not let the disk run full.
 const BEHIND_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Until when the pinset counts as current, by the steady clock.
+/// Until when the last answer of the leader counts, by the steady clock.
 #[derive(Default)]
 pub(super) struct Backlog(Mutex<Duration>);
 
@@ -24,20 +24,17 @@ impl Backlog {
     /// Waits for the changes that this peer knows of, and returns whether they have come.
     pub(super) async fn wait(&self, consensus: &dyn Consensus, clock: &dyn Clock) -> bool {
         let asked_at = clock.now().mono;
-        if asked_at < *self.0.lock() {
-            return true;
-        }
         let lacks_earlier = |behind| behind > clock.now().mono.saturating_sub(asked_at) && behind < BEHIND_MAX;
         let caught_up = Box::pin(async {
             while lacks_earlier(consensus.behind()) {
                 sleep(clock, LOOK_EVERY).await;
             }
-            consensus.wait_for_sync().await
+            if asked_at >= *self.0.lock() {
+                consensus.wait_for_sync().await.ok()?;
+                *self.0.lock() = asked_at + VALID_FOR;
+            }
+            Some(())
         });
-        let is_current = in_time(clock, WAIT_MAX, caught_up).await == Some(Ok(()));
-        if is_current {
-            *self.0.lock() = asked_at + VALID_FOR;
-        }
-        is_current
+        in_time(clock, WAIT_MAX, caught_up).await.flatten().is_some()
     }
 }
