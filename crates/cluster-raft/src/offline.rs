@@ -25,7 +25,8 @@ pub const ADVICE: &str = "If a majority of the members is running without this p
  then daemon --bootstrap with the address of another member. If not, or if another member is damaged too, do not \
  remove anything: see docs/operations/recovery.md";
 
-/// The [`backup`] of a part of the log. It displaces no other one, and goes with the next.
+/// The [`backup`] of a part of the log. It displaces no other one: an earlier part becomes `raft.partial.N.json`. All go
+/// with the next whole backup.
 pub const PARTIAL_BACKUP: &str = "raft.partial.json";
 
 /// Why an operation of this module failed.
@@ -255,15 +256,20 @@ fn backup_path(folder: &Path, number: usize) -> PathBuf {
 /// removed.
 pub fn backup(pinset: &Pinset, folder: &Path, keep: usize) -> Result<Option<PathBuf>, OfflineError> {
     let partial = folder.join(PARTIAL_BACKUP);
+    let mut earlier_parts = (1..).map(|number: u64| folder.join(format!("raft.partial.{number}.json")));
+    let new = folder.join("raft.old.new");
     if pinset.cluster.is_partial {
-        write_pins(pinset, &partial)?;
+        write_pins(pinset, &new)?;
+        if partial.try_exists()? {
+            fs::rename(&partial, earlier_parts.find(|path| !path.exists()).expect("the numbers do not end"))?;
+        }
+        fs::rename(new, &partial)?;
         fs::File::open(folder)?.sync_all()?;
         return Ok(Some(partial));
     }
     if pinset.is_empty()? && pinset.records()?.is_empty() {
         return Ok(None);
     }
-    let new = folder.join("raft.old.new");
     write_pins(pinset, &new)?;
     for number in (0..keep.saturating_sub(1)).rev() {
         match fs::rename(backup_path(folder, number), backup_path(folder, number + 1)) {
@@ -274,7 +280,7 @@ pub fn backup(pinset: &Pinset, folder: &Path, keep: usize) -> Result<Option<Path
     let path = backup_path(folder, 0);
     fs::rename(new, &path)?;
     fs::File::open(folder)?.sync_all()?;
-    let _usually_there_is_none = fs::remove_file(partial);
+    let _ends_at_the_first_missing_one = [partial].into_iter().chain(earlier_parts).try_for_each(fs::remove_file);
     // There are more if `keep` was larger before.
     for number in keep.max(1).. {
         match fs::remove_file(backup_path(folder, number)) {
@@ -302,6 +308,23 @@ mod tests {
     use cluster_datastore::MemoryStore;
     use cluster_peer::state::dsstate::DsState;
     use cluster_testkit::contract::{cid, pin};
+
+    #[test]
+    fn the_backup_of_a_partial_log_replaces_no_earlier_one() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let back_up = |pins, is_partial| {
+            let mut pinset = Pinset::stored(Arc::new(DsState::empty(MemoryStore::volatile())));
+            pinset.cluster.is_partial = is_partial;
+            pinset.later.extend((0..pins).map(|number| (cid(number).sort_key(), Some(pin(number, "").into()))));
+            backup(&pinset, folder.path(), 1).expect("written");
+            let lines = |name| fs::read_to_string(folder.path().join(name)).ok().map(|text| text.lines().count());
+            [PARTIAL_BACKUP, "raft.partial.1.json", "raft.old.0.json"].map(lines)
+        };
+
+        assert_eq!(back_up(3, true), [Some(3), None, None]);
+        assert_eq!(back_up(1, true), [Some(1), Some(3), None]);
+        assert_eq!(back_up(4, false), [None, None, Some(4)]);
+    }
 
     #[test]
     fn unapplied_log_entries_are_merged_into_the_pinset_in_order() {
