@@ -28,6 +28,7 @@ use cluster_component::trace::Tracer;
 use cluster_http::access::{Guard, Need, Refused, User};
 use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, LogName, Recorder, RequestBody};
 use cluster_types::Multiaddr;
+use futures::future::{BoxFuture, Shared};
 use http::header::{CACHE_CONTROL, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use routing::Question;
@@ -54,6 +55,8 @@ pub struct GatewayOptions {
     pub dnslink: bool,
     /// Admits the requests. `None`: anybody can read.
     pub guard: Option<Guard>,
+    /// Requests wait for this: a peer that has just started can lack rules of the denylist.
+    pub caught_up: Option<Shared<BoxFuture<'static, ()>>>,
 }
 
 /// The gateway.
@@ -137,6 +140,9 @@ impl Handler for GatewayHandler {
 impl GatewayHandler {
     async fn admit(&self, from: &str, request: Request<RequestBody>) -> Result<Answer, Refused> {
         let (head, _body) = request.into_parts();
+        if let Some(caught_up) = self.options.caught_up.as_ref().filter(|it| it.peek().is_none()) {
+            caught_up.clone().await;
+        }
         let guard = self.options.guard.as_ref();
         let Some(guard) = guard else { return Ok(self.answer(&head, None).await.unwrap_or_else(Refusal::answer)) };
         if head.method == Method::OPTIONS {

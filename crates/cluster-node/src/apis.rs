@@ -19,6 +19,7 @@ use cluster_net::{ApiHost, ApiHostOptions};
 use cluster_otlp::Traces;
 use cluster_proxy::{self as ipfsproxy, IpfsProxy};
 use cluster_types::Multiaddr;
+use futures::FutureExt;
 use std::sync::Arc;
 
 /// The APIs. They listen already, but answer nobody before they are started.
@@ -70,7 +71,9 @@ impl Apis {
         if let Some((address, content)) = gateway
             && let ConnectorChoice::Embedded(node) = &configuration.connector
         {
+            let guard = guards.guard(Login::Required, None);
             let options = GatewayOptions {
+                caught_up: Some(async move { guard.lacks_records().map(drop).await }.boxed().shared()),
                 domains: node.gateway_domains.clone(),
                 dnslink: node.gateway_dnslink,
                 guard: node.gateway_login.then(|| guards.guard(Login::Required, None)),

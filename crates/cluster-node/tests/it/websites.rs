@@ -49,7 +49,7 @@ async fn website() -> (Served, Cid) {
     let mut note = |path: &str, entry: dag::tree::Entry| site = site.or((path == "top/www").then_some(entry.cid));
     let top = tree.finish_entry("top", V1, &mut out, &mut note).expect("finished").expect("there").cid;
     let dnslink_servers = vec![name_server(format!("dnslink=/ipfs/{top}/www")).await];
-    let options = GatewayOptions { guard: None, domains: vec!["gw.test".into()], dnslink: true };
+    let options = GatewayOptions { domains: vec!["gw.test".into()], dnslink: true, ..Default::default() };
     let served = serve_with(content, EmbeddedConfig { dnslink_servers, ..EmbeddedConfig::default() }, options).await;
     (served, Cid(site.expect("it was made")))
 }
