@@ -6,7 +6,7 @@ use super::disks::Disk;
 use super::error::BlockError;
 use super::lease::short;
 use super::log::{Entry, sync_folder};
-use super::segment::{Key, Location, Record, Scan, record_len};
+use super::segment::{Key, Location, MAGIC, Record, Scan, record_len};
 use super::{Blockstore, Present, is_leaf, lock};
 use cid::Cid;
 use dag::links::Walk;
@@ -100,27 +100,27 @@ impl Blockstore {
         Ok(self.remove_garbage(&mut roots, sweep)?.0.removed)
     }
 
-    /// As [`remove`](Self::remove), and rewrites their segments without them.
+    /// As [`remove`](Self::remove), and rewrites each segment that has bytes without a row. Any of these can be from the
+    /// same content, after a collection or an interrupted call.
     pub(crate) fn erase(
         &self,
         cids: &[Cid],
         roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Vec<Cid>, BlockError> {
-        self.sync()?;
-        let rows = cids.iter().filter_map(|cid| self.row(cid.hash()).transpose());
-        let segments: BTreeSet<u32> = rows.map(|row| row.map(|row| row.segment)).collect::<Result<_, _>>()?;
         {
             let _one_at_a_time = self.collecting.lock();
             self.check_segments()?;
             self.index_unindexed()?;
         }
         let removed = self.remove(cids, roots)?;
-        if removed.is_empty() {
-            return Ok(removed);
-        }
         let _one_at_a_time = self.collecting.lock();
         let mut failures = Vec::new();
-        let compacted = self.compact(|number, size| segments.contains(&number).then_some(size), &mut failures);
+        let live_bytes = self.bytes_by_segment(Ok)?;
+        let if_any_garbage = |number, size: u64| {
+            let live = live_bytes.get(&number).copied().unwrap_or(0);
+            (size > live + MAGIC.len() as u64).then_some(live)
+        };
+        let compacted = self.compact(if_any_garbage, &mut failures);
         self.advance_generations();
         match compacted.err().map(|error| error.to_string()).or(failures.pop()) {
             Some(error) => Err(BlockError::Busy(format!(
@@ -174,12 +174,20 @@ impl Blockstore {
 
     /// Removes the index rows of garbage, and adds them to `swept`. Returns how many bytes of each segment are kept.
     fn sweep(&self, live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>) -> Result<BTreeMap<u32, u64>, BlockError> {
+        self.bytes_by_segment(|rows| self.sweep_rows(rows, live, swept))
+    }
+
+    /// Adds up the records of the rows that `keep` returns for each page of the index.
+    fn bytes_by_segment(
+        &self,
+        mut keep: impl FnMut(Vec<(Key, Location)>) -> Result<Vec<(Key, Location)>, BlockError>,
+    ) -> Result<BTreeMap<u32, u64>, BlockError> {
         let (mut bytes, mut after) = (BTreeMap::new(), None);
         loop {
             let rows = self.index.page(after.as_ref())?;
             let Some((last, _)) = rows.last() else { return Ok(bytes) };
             after = Some(*last);
-            for (key, location) in self.sweep_rows(rows, live, swept)? {
+            for (key, location) in keep(rows)? {
                 let length = record_len(key.to_bytes().len(), location.length as usize);
                 *bytes.entry(location.segment).or_insert(0) += length;
             }

@@ -50,6 +50,19 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
 }
 
 #[test]
+fn proc_the_first_request_at_a_gateway_obeys_a_rule_that_its_peer_has_missed() {
+    let (places, mut peers) = cluster(&[&service, &service], |_| {});
+    let cid = add_at(&peers[0], &places, b"content");
+    peers[1].stop();
+    assert_eq!(peers[0].ctl(&["deny", "add", &cid]).code, 0);
+
+    let again = Peer::start_until(places[1].path(), &[], "gateway: /ip4/");
+
+    let gateway = again.gateway.as_ref().expect("a gateway").replace(':', "/");
+    assert_eq!(&response(send(&gateway, &format!("GET /ipfs/{cid}"), "", 0))[9..12], "410");
+}
+
+#[test]
 fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an_exception() {
     keeps_its_rules_after("<html>Bad Gateway");
     keeps_its_rules_after("# Bad Gateway");
@@ -132,4 +145,18 @@ fn proc_a_purge_of_shards_names_a_member_that_is_down_and_reaches_it_when_it_is_
     until(&peers[0], &["deny", "purge", &cid], |results| results.matches(" 0 kept").count() == 2);
 
     assert!(places.iter().all(|place| content.chunks(262_144).all(|chunk| !has_bytes(place, &chunk[..100]))));
+}
+
+#[test]
+fn proc_a_purge_deletes_the_bytes_that_a_collection_has_left_in_a_segment() {
+    let (places, peers) = cluster(&[&service], |_| {});
+    let [content, other] = [tree::bytes(1, 1_000), tree::bytes(2, 600_000)];
+    let [cid, kept] = [&content, &other].map(|it| add_at(&peers[0], &places, it));
+    assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &cid]).code, 0);
+    until(&peers[0], &["ipfs", "gc"], |removed| removed.contains("bafk"));
+    assert!(has_bytes(&places[0], &content));
+
+    assert_eq!(peers[0].ctl(&["deny", "purge", &cid]).code, 0);
+
+    assert!(!has_bytes(&places[0], &content) && get(&peers[0], &format!("/ipfs/{kept}")) == other);
 }
