@@ -80,12 +80,16 @@ impl Jobs for MainCluster {
         let Some((peer, mut job)) = find(self.jobs().await?).and_then(|job| Some((job.peer?, job))) else {
             return Ok(None);
         };
+        if job.state != JobState::Running {
+            return Ok(Some(job));
+        }
         let cancelling = self.parts.rpc.call::<JobsRpc::CancelOwn>(Target::Peer(peer), id.clone());
         in_time(&*self.parts.clock, ANSWERED_WITHIN, cancelling).await.ok_or_else(super::late)??;
         // A cancelled drain leaves nothing to list.
         job.state = JobState::Cancelled;
         job.seconds_left = None;
-        Ok(find(self.jobs_at(peer).await.map_err(ClusterError::NotReady)?).or(Some(job)))
+        let listed = find(self.jobs_at(peer).await.map_err(ClusterError::NotReady)?);
+        Ok(listed.or((job.kind == JobKind::Drain).then_some(job)))
     }
 
     async fn cancel_own_job(&self, id: String) -> Result<(), ClusterError> {

@@ -5,8 +5,8 @@ use crate::cli::{Encoding, JobCommand, Jobs};
 use crate::failure::Failure;
 use crate::format::{Progress, Show, jobs, settings};
 use cluster_cli::terminal::harmless;
-use cluster_types::DrainState;
 use cluster_types::job::{Job, JobKind, JobState};
+use cluster_types::{Condition, DrainState};
 use std::time::Duration;
 
 /// The exit code if a job has not ended as expected. 1 and 2 stand for errors of the request.
@@ -86,5 +86,13 @@ async fn end_of_drain(context: &Context, last: Option<Job>) -> Result<Option<Job
     job.seconds_left = None;
     job.problem_count = 0;
     job.problems.clear();
+    // A peer also leaves if it is removed by force.
+    if job.state == JobState::Done {
+        let health = context.client.cluster_health().await?;
+        if health.status == Condition::Critical {
+            job.state = JobState::Failed;
+            health.problems.iter().for_each(|problem| job.add_problem(problem));
+        }
+    }
     Ok(Some(job))
 }
