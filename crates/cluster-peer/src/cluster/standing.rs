@@ -46,11 +46,18 @@ pub(super) struct Inquiry {
     /// The members whose records are here.
     received: BTreeSet<PeerId>,
     refusing: BTreeSet<PeerId>,
-    /// The connected peers that this one does not trust, and whether each answers like a member.
-    strangers: BTreeMap<PeerId, bool>,
+    /// The connected peers that this one does not trust, and what each has answered.
+    strangers: BTreeMap<PeerId, Stranger>,
     standing: Standing,
     /// A round counts for all callers that have waited for it.
     answered_at: Duration,
+}
+
+#[derive(PartialEq, Eq)]
+enum Stranger {
+    Member,
+    Outsider,
+    Silent { due_at: Duration },
 }
 
 enum Reply {
@@ -162,16 +169,22 @@ impl MainCluster {
         }
         let is_stranger =
             |peer: &PeerId| connected.contains(peer) && !consensus.trusts(peer) && !trust.ended.contains(peer);
-        inquiry.strangers.retain(|peer, _| is_stranger(peer));
+        let is_due = |said: &Stranger| matches!(said, Stranger::Silent { due_at } if *due_at <= clock.now().mono);
+        inquiry.strangers.retain(|peer, said| is_stranger(peer) && !is_due(said));
         let ask = async |peer| {
             let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
-            let answer = in_time(&**clock, ANSWERED_WITHIN, asking).await;
-            (peer, matches!(answer, Some(Ok(Standing { has_users: true, is_untrusted: false, .. }))))
+            let said = match in_time(&**clock, ANSWERED_WITHIN, asking).await {
+                Some(Ok(Standing { has_users: true, is_untrusted: false, .. })) => Stranger::Member,
+                Some(Ok(_)) => Stranger::Outsider,
+                Some(Err(error)) if error.kind != RpcErrorKind::Unreachable => Stranger::Outsider,
+                Some(Err(_)) | None => Stranger::Silent { due_at: clock.now().mono + ASKED_EVERY },
+            };
+            (peer, said)
         };
         let new = connected.iter().filter(|peer| is_stranger(peer) && !inquiry.strangers.contains_key(peer));
         let new = Vec::from_iter(new.copied().take(ASKED_MAX));
         inquiry.strangers.extend(join_all(new.into_iter().map(ask)).await);
-        inquiry.strangers.values().any(|is_member| *is_member)
+        inquiry.strangers.values().any(|said| *said == Stranger::Member)
     }
 
     async fn find_sponsors(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) -> BTreeSet<PeerId> {
