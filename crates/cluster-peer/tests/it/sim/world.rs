@@ -57,6 +57,7 @@ pub(super) struct World {
     name: Name,
     settings: super::settings::Changes,
     guests: super::invitations::Guests,
+    checks: super::jobs::Checks,
     /// An export from some moment, which is imported at the end.
     export: Option<Vec<Requests>>,
     /// What the daemon of the first peer held when that imported. It stays until a garbage collection at which all earlier
@@ -123,6 +124,7 @@ impl World {
             name,
             settings: Default::default(),
             guests: Default::default(),
+            checks: Default::default(),
             export: None,
             held_at_import: None,
             embeds,
@@ -228,6 +230,8 @@ impl World {
                 let Some(shard) = pins.find(|pin| pin.kind == PinType::Shard) else { return };
                 self.peers[number].serve(&self.scheduler, async move { drop(consensus.log_unpin(&shard.cid).await) });
             }
+            5 if self.embeds => super::jobs::purge_shared_block(&self.scheduler, &self.peers, number),
+            3 => self.checks.call(&self.scheduler, &self.peers, number),
             _ => {}
         }
     }
@@ -255,6 +259,7 @@ impl World {
         self.peers.iter().try_for_each(Peer::check_derived)?;
         self.settings.check(self.rules(), &self.peers)?;
         self.guests.check(self.rules(), &self.peers)?;
+        self.checks.check(&self.peers)?;
         let exports: Vec<_> = self.peers.iter().filter(|peer| peer.is_up()).map(Peer::export).collect();
         if exports.iter().any(|export| *export != exports[0]) {
             return Err("the peers have the same pins, but different requests".into());
