@@ -154,6 +154,10 @@ impl IpfsConnector for Metered {
         self.inner.verify(pin, pace).await
     }
 
+    async fn verify_new(&self, pin: &Pin) -> Result<Option<Verified>, ConnectorError> {
+        self.inner.verify_new(pin).await
+    }
+
     fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
         Arc::clone(&self.inner).check_pass()
     }

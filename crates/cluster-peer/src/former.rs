@@ -124,6 +124,10 @@ pub fn remove_other_rows(store: &dyn Datastore) -> Result<(), StoreError> {
     store.remove_range(Table::Peer, from, Bound::Unbounded)
 }
 
+pub(crate) fn is_held(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreError> {
+    Ok(store.get(Table::Peer, &[List::Held.prefix(), &cid.sort_key()].concat())?.is_some())
+}
+
 pub(crate) fn replacements(store: &dyn Datastore) -> Result<BTreeSet<(Cid, Cid)>, StoreError> {
     Ok(REPLACED.get(store)?.unwrap_or_default())
 }

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! peer   "damaged/" sort key  → empty: this copy is not whole
-//!        "damaged-once/" sort key  → empty: it was unpinned in that state, and the daemon can still have its blocks
 //!        "untraced-damage"    → true while copies without such a mark can be damaged too
 //! ```
 
@@ -11,11 +10,8 @@ use cluster_types::Cid;
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use std::ops::Bound;
 
-const MARK: &[u8] = b"damaged/";
-const SUSPECT: &[u8] = b"damaged-once/";
-
 /// The rows of each kind are from the first key to before the second.
-pub(crate) const MARK_KEYS: [&[u8]; 2] = [SUSPECT, b"damaged0"];
+pub(crate) const MARK_KEYS: [&[u8]; 2] = [b"damaged/", b"damaged0"];
 pub(crate) const UNTRACED_KEYS: [&[u8]; 2] = [b"untraced-damage", b"untraced-damagf"];
 
 pub(crate) const UNTRACED: StoredValue<bool> = StoredValue::new(Table::Peer, UNTRACED_KEYS[0]);
@@ -33,18 +29,10 @@ pub fn note_forgotten(store: &dyn Datastore) -> Result<(), StoreError> {
 /// # Errors
 /// When the store fails.
 pub fn marked(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
-    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(MARK.to_vec(), mark)), PAGE_MAX)?;
-    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(MARK)?).ok()).collect())
+    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(MARK_KEYS[0].to_vec(), mark)), PAGE_MAX)?;
+    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(MARK_KEYS[0])?).ok()).collect())
 }
 
 pub(crate) fn mark(cid: &Cid) -> Vec<u8> {
-    [MARK, &cid.sort_key()].concat()
-}
-
-pub(crate) fn suspicion(cid: &Cid) -> Vec<u8> {
-    [SUSPECT, &cid.sort_key()].concat()
-}
-
-pub(crate) fn has_suspects(store: &dyn Datastore) -> Result<bool, StoreError> {
-    Ok(store.page(Table::Peer, Bound::Excluded(SUSPECT), 1)?.iter().any(|(key, _)| key.starts_with(SUSPECT)))
+    [MARK_KEYS[0], &cid.sort_key()].concat()
 }

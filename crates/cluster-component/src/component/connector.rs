@@ -179,6 +179,15 @@ pub trait IpfsConnector: Component {
         Ok(None)
     }
 
+    /// As [`verify`](Self::verify), right after a [`pin`](Self::pin), for a daemon that pins stored blocks without hashing them.
+    /// `None`: there is nothing to check, which is the default, or it cannot be checked.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked. The pin is then retried.
+    async fn verify_new(&self, _pin: &Pin) -> Result<Option<Verified>, ConnectorError> {
+        Ok(None)
+    }
+
     /// Begins a check of many copies. By default, each is checked alone.
     fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {
         None

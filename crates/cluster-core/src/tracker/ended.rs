@@ -65,14 +65,6 @@ pub fn had_links(store: &dyn DatastoreRead, cid: &Cid) -> Result<bool, StoreErro
     Ok(store.get(Table::Peer, &key(cid))?.is_some_and(|value| has_flag(&value)))
 }
 
-/// Whether a copy has a mark, or is of the kind that gets none.
-///
-/// # Errors
-/// When the store cannot be read.
-pub fn can_have_been_whole(store: &dyn DatastoreRead, cid: &Cid) -> Result<bool, StoreError> {
-    Ok(cid.codec() == RAW || store.get(Table::Peer, &key(cid))?.is_some())
-}
-
 /// Removes a mark.
 pub fn unmark(batch: &mut Batch, cid: &Cid) {
     batch.delete(Table::Peer, key(cid));

@@ -9,6 +9,7 @@ mod disk;
 mod gc_roots;
 mod hashes;
 mod import;
+mod new_copy;
 mod pins;
 mod purge;
 mod repair;
@@ -283,7 +284,12 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        self.pin_cid(pin, progress).await.inspect(|()| self.probe.note_pinned(pin))
+        let pinned = self.pin_cid(pin, progress).await;
+        match &pinned {
+            Ok(()) => self.probe.note_pinned(pin),
+            Err(error) => Box::pin(self.clear_way(pin, error)).await?,
+        }
+        pinned
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError> {
@@ -397,6 +403,10 @@ impl IpfsConnector for IpfsHttp {
 
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
         self.verify_pin(pin, pace, None).await
+    }
+
+    async fn verify_new(&self, pin: &Pin) -> Result<Option<Verified>, ConnectorError> {
+        self.verify_new_copy(pin).await
     }
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {

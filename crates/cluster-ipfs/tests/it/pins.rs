@@ -229,8 +229,8 @@ async fn requests_to_the_daemon_are_counted_with_their_bytes() {
     let sent = |status| metrics.daemon_sent.with_label_values(&["POST", status]).get_sample_sum() as usize;
     let received = |status| metrics.daemon_received.with_label_values(&["POST", status]).get_sample_sum() as usize;
     assert!(refused.contains("no room"), "{refused}");
-    // Refused: `pin/ls`, `pin/add`, and the lookup of the block. Answered: `block/put` and `block/stat`.
-    assert_eq!((calls("500"), sent("500"), calls("200")), (3, 0, begun + 2));
+    // Refused: `pin/ls`, `pin/add`, the read of its root, and the lookup of the block. Answered: `block/put` and `block/stat`.
+    assert_eq!((calls("500"), sent("500"), calls("200")), (4, 0, begun + 2));
     assert!(received("500") >= 2 * "no room".len());
     assert!(sent("200") > "twelve bytes".len() && received("200") > 0);
 }

@@ -277,3 +277,35 @@ async fn a_pass_reads_shared_blocks_once_but_does_not_overrule_later_damage() {
     assert_eq!(damaged(&connector, &pin).await, Some(1));
     assert_eq!(pass.verify(&pin, None).await.expect("asked").map(|found| found.damaged), Some(1));
 }
+
+#[tokio::test]
+async fn an_update_reads_only_its_new_blocks_until_damage_is_found() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (old, blocks) = pinned(&connector).await;
+    let added = numbered(1, 10).remove(0);
+    let root = dag::shard::node(&[*blocks[1].cid, *blocks[2].cid, *added.cid]);
+    store(&*connector, &[added.clone(), Block::verified(Cid(root.cid), root.data)]).await;
+    let new = Pin::new(Cid(root.cid), PinOptions { pin_update: Some(old.cid), ..PinOptions::default() });
+    kubo.world().recursive.insert(new.cid.to_string());
+    let found = async || connector.verify_new(&new).await.expect("asked").map(|found| (found.blocks, found.damaged));
+
+    assert_eq!(found().await, Some((2, 0)));
+    corrupt(&kubo, &added);
+    assert_eq!([found().await, found().await], [Some((1, 1)), Some((3, 1))]);
+}
+
+#[tokio::test]
+async fn a_pin_that_fails_removes_its_corrupt_blocks_for_the_next_attempt() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    connector.unpin(&pin.cid).await.expect("unpinned");
+    corrupt(&kubo, &blocks[0]);
+    kubo.world().refuse_pins = Some("pin: unexpected EOF".into());
+
+    connector.pin(&pin, None).await.expect_err("refused");
+
+    let is_stored = |block: &Block| kubo.world().blocks.contains_key(&block.cid.to_string());
+    assert_eq!(Vec::from_iter(blocks.iter().map(is_stored)), [false, true, true]);
+}

@@ -1,17 +1,14 @@
 //! What a garbage collection must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
-use crate::census::{Asked, CALL_TIMEOUT, Question, Tally};
+use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use crate::pintracker::Held;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::in_time;
-use cluster_component::rpc::PinTracker as TrackerRpc;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::Replacements;
-use cluster_core::tracker::ended;
 use cluster_types::{Cid, Pin, PinType, Placement};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,26 +99,8 @@ impl MainCluster {
         let stored = self.stored_without_pin(&pins, &replacements).await;
         let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
         pins.retain(|pin| asked.contains(&pin.cid));
-        let mut unconfirmed = self.unconfirmed(&pins).await?;
-        let was_whole = |(root, _): &&(Cid, Cid)| ended::can_have_been_whole(&*self.parts.store, root).unwrap_or(true);
-        let were_whole: BTreeSet<Cid> = blocking(|| stored.iter().filter(was_whole).map(|(_, cid)| *cid).collect());
-        pins.retain(|pin| {
-            were_whole.contains(&pin.cid) && !unconfirmed.contains(&pin.cid) && pin.is_remote_to(&self.parts.rpc.me())
-        });
-        unconfirmed.extend(self.never_checked(pins).await);
+        let unconfirmed = self.unconfirmed(&pins).await?;
         Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
-    }
-
-    /// Those of these pins that no holder has read and hashed, also when asked to now. A Kubo pins stored blocks as they are.
-    async fn never_checked(&self, pins: Vec<Pin>) -> BTreeSet<Cid> {
-        let if_unchecked = |pin: Pin| async move {
-            let asking = self.parts.rpc.broadcast::<TrackerRpc::LastCheck>(&pin.allocations, pin.cid);
-            let answers = in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await.unwrap_or_default();
-            answers.into_iter().all(|(_, check)| check.unwrap_or_default().at.is_none()).then_some(pin)
-        };
-        let pins: Vec<Pin> =
-            stream::iter(pins).map(if_unchecked).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await;
-        Tally::unconfirmed(&pins, |question, asked| self.census.take(question, asked)).await
     }
 
     /// The roots that the daemon can have of the pins of other peers, and of the versions that pins replace. Each comes

@@ -5,10 +5,11 @@
 //! not remember damage.
 
 use super::Integrity;
-use crate::known_damage::{self, mark, suspicion};
+use crate::former;
+use crate::known_damage::{self, mark};
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
-use cluster_component::errors::{ClusterError, ConnectorError, TrackerError};
+use cluster_component::errors::{ConnectorError, TrackerError};
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_core::tracker::machine::Event;
 use cluster_types::store::{Batch, StoreError, Table};
@@ -16,7 +17,6 @@ use cluster_types::{Cid, Pin};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The damage, if only the connector knows more.
 pub(crate) const NOTICED: &str = "blocks are missing, unreadable or do not match their CIDs";
@@ -67,6 +67,15 @@ impl Integrity {
         Ok(verified)
     }
 
+    /// Checks a copy that the daemon has just pinned, if the daemon has not. Damage makes the next attempt a repair.
+    pub(crate) async fn check_new(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        let Some(verified) = self.connector.verify_new(pin).await?.filter(|verified| !verified.is_whole()) else {
+            return Ok(());
+        };
+        self.note_damage(&[pin.cid], &describe(&verified));
+        Err(ConnectorError::Refused(describe(&verified)))
+    }
+
     /// Checks a copy after the daemon has pinned it again. The error says why it does not count as repaired.
     pub(crate) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
         let verified =
@@ -74,9 +83,7 @@ impl Integrity {
         if let Some(verified) = verified.filter(|verified| !verified.is_whole()) {
             return Err(describe(&verified));
         }
-        let mut batch = Batch::new();
-        batch.delete(Table::Peer, suspicion(&pin.cid));
-        self.unmark(&pin.cid, batch).map_err(|error| error.to_string())?;
+        self.unmark(&pin.cid).map_err(|error| error.to_string())?;
         self.metrics.repaired_copies.inc();
         tracing::info!(cid = %pin.cid, "repaired a damaged copy");
         Ok(())
@@ -87,39 +94,15 @@ impl Integrity {
         Ok(self.metrics.unrepaired_copies.get() > 0 && self.durable.get(Table::Peer, &mark(cid))?.is_some())
     }
 
-    /// Call this when a copy was given up. If it was damaged, it is checked when it is pinned again.
-    pub(crate) fn give_up(&self, cid: &Cid) -> Result<(), StoreError> {
-        if !self.is_marked(cid)? {
-            return Ok(());
-        }
-        self.has_suspects.store(true, Ordering::SeqCst);
-        let mut batch = Batch::new();
-        batch.put(Table::Peer, suspicion(cid), Vec::new());
-        self.unmark(cid, batch)
-    }
-
-    /// Whether a copy has a mark, or had one when it was given up.
-    pub(crate) fn is_suspect(&self, cid: &Cid) -> Result<bool, StoreError> {
-        Ok(self.is_marked(cid)?
-            || self.has_suspects.load(Ordering::SeqCst) && self.durable.get(Table::Peer, &suspicion(cid))?.is_some())
-    }
-
-    /// The same. If so, what is left of it is checked.
-    pub(crate) async fn check_if_suspect(&self, pin: &Pin) -> Result<bool, ClusterError> {
-        let is_suspect = self.is_suspect(&pin.cid)?;
-        if is_suspect && self.connector.has_block(&pin.cid).await == Ok(true) {
-            Box::pin(self.check(pin, &Reading::default())).await?;
-        }
-        Ok(is_suspect)
-    }
-
-    /// Removes a mark, together with other changes.
-    fn unmark(&self, cid: &Cid, mut batch: Batch) -> Result<(), StoreError> {
+    /// Call this when a copy is whole again, or was given up.
+    pub(crate) fn unmark(&self, cid: &Cid) -> Result<(), StoreError> {
         let _one_at_a_time = lock_blocking(&self.marking);
-        let was_marked = self.is_marked(cid)?;
-        batch.delete(Table::Peer, mark(cid));
-        self.durable.write(batch)?;
-        self.metrics.unrepaired_copies.sub(was_marked.into());
+        if self.is_marked(cid)? {
+            let mut batch = Batch::new();
+            batch.delete(Table::Peer, mark(cid));
+            self.durable.write(batch)?;
+            self.metrics.unrepaired_copies.dec();
+        }
         Ok(())
     }
 
@@ -161,22 +144,22 @@ impl Integrity {
 
     /// Call this before any work begins.
     pub(crate) fn count_marks(&self) -> Result<(), TrackerError> {
-        self.has_suspects.store(known_damage::has_suspects(&*self.durable)?, Ordering::SeqCst);
         self.each_page_of_marks(|cids| {
             self.metrics.unrepaired_copies.add(cids.len() as i64);
             Ok(())
         })
     }
 
-    /// Queues the repairs that an earlier run has not finished, and gives up the copies without a pin.
+    /// Queues the repairs that an earlier run has not finished, and removes the marks of copies that are gone. One from
+    /// before a cleanup or an import keeps its mark, because its pin can return.
     pub(crate) fn resume_repairs(&self) -> Result<(), TrackerError> {
         self.each_page_of_marks(|cids| {
             let mut events = Vec::new();
             for cid in cids {
                 if self.has_copy(&cid)? {
                     events.push(Event::Damaged(cid, NOTICED.to_owned()));
-                } else {
-                    self.give_up(&cid)?;
+                } else if !former::is_held(&*self.durable, &cid)? {
+                    self.unmark(&cid)?;
                 }
             }
             Ok(self.index()?.take(events)?)

@@ -25,7 +25,6 @@ use cluster_types::{Cid, PeerId, Pin};
 use confirming::{CHECKS_AT_ONCE, Checks};
 use parking_lot::Mutex;
 use scrub::Scrub;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -67,8 +66,6 @@ pub(crate) struct Integrity {
     pub(crate) checks: Checks,
     /// Held while marks of damage are written, so that their count is exact.
     marking: Mutex<()>,
-    /// Spares most pins a read of the datastore.
-    has_suspects: AtomicBool,
     scrub: Scrub,
     /// The turns of the checks that users ask for.
     verifying: Semaphore,
@@ -89,7 +86,6 @@ impl Integrity {
             scrub_interval: parts.scrub_interval.clone(),
             checks: Checks::default(),
             marking: Mutex::default(),
-            has_suspects: AtomicBool::new(false),
             scrub: Scrub::default(),
             verifying: Semaphore::new(VERIFIED_AT_ONCE),
             reads: SharedBlocking::default(),

@@ -15,7 +15,7 @@ use super::progress::Progresses;
 use super::rows::Rows;
 use super::share::OwnShare;
 use crate::census::AskPeer;
-use crate::integrity::Integrity;
+use crate::integrity::{Integrity, NOTICED};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
@@ -349,7 +349,7 @@ impl TrackerShell {
             Kind::Pin => self.pin(cid).await,
             Kind::Unpin => {
                 self.unpin(cid).await?;
-                self.integrity.give_up(cid).map_err(failure)?;
+                self.integrity.unmark(cid).map_err(failure)?;
                 Ok(None)
             }
         }
@@ -362,12 +362,15 @@ impl TrackerShell {
         let pin = pin.ok_or_else(|| WorkError::Postponed(UNPINNED_MEANWHILE.into()))?;
         let may_be_repair = self.driven().machine.may_be_repair(cid);
         let is_damaged = || Ok::<_, StoreError>(read(&self.driven().rows, cid)?.is_some_and(|row| row.is_damaged()));
-        let is_repair = may_be_repair && is_damaged().map_err(failure)?;
+        let is_shown = may_be_repair && is_damaged().map_err(failure)?;
+        let is_repair = is_shown || self.integrity.is_marked(cid).map_err(failure)?;
+        if is_repair && !is_shown {
+            self.integrity.note_damage(&[*cid], NOTICED);
+        }
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
         }
-        let is_repair = is_repair || self.integrity.check_if_suspect(&pin).await.map_err(failure)?;
         let trace = || TraceId::of_pin(&pin);
         let span = self.begin_span(trace, "tracker/Pin", cid);
         let below = span.as_ref().map(Begun::id);
@@ -388,6 +391,8 @@ impl TrackerShell {
         pinned.map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })?;
         if is_repair {
             self.integrity.finish_repair(&pin).await.map_err(failure)?;
+        } else {
+            self.integrity.check_new(&pin).await.map_err(failure)?;
         }
         Ok(reached)
     }

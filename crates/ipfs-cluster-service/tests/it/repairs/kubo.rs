@@ -330,3 +330,18 @@ fn proc_a_kubo_collects_nothing_below_a_damaged_block_that_it_can_parse() {
 
     until_damaged(&peer, &cid);
 }
+
+#[test]
+fn proc_a_new_pin_over_a_rotten_block_of_a_kubo_is_never_pinned() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let cid = kubo.add(&["--cid-version=1"], &tree::bytes(1, 600_000)).to_string();
+    fs::write(kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf")), "rot").expect("written");
+
+    assert_eq!(peer.ctl(&["pin", "add", "--no-status", &cid]).code, 0);
+
+    until(&peer, &["status", &cid], |status| {
+        assert!(!status.contains(": PINNED"), "{status}");
+        status.contains("PIN_ERROR: the copy is damaged")
+    });
+}
