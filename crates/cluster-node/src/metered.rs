@@ -154,8 +154,12 @@ impl IpfsConnector for Metered {
         self.inner.verify(pin, pace).await
     }
 
-    async fn verify_new(&self, pin: &Pin) -> Result<Option<Verified>, ConnectorError> {
-        self.inner.verify_new(pin).await
+    fn pins_unhashed(&self) -> bool {
+        self.inner.pins_unhashed()
+    }
+
+    async fn hides_blocks(&self) -> bool {
+        self.inner.hides_blocks().await
     }
 
     fn check_pass(self: Arc<Self>) -> Option<Arc<dyn CheckPass>> {

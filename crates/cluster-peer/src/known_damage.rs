@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! peer   "damaged/" sort key  → empty: this copy is not whole
+//!        "damaged-maybe/" sort key  → empty: the daemon can have pinned this copy, and its first check has not ended
 //!        "untraced-damage"    → true while copies without such a mark can be damaged too
 //! ```
 
@@ -10,8 +11,11 @@ use cluster_types::Cid;
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use std::ops::Bound;
 
+const MARK: &[u8] = b"damaged/";
+const UNCHECKED: &[u8] = b"damaged-maybe/";
+
 /// The rows of each kind are from the first key to before the second.
-pub(crate) const MARK_KEYS: [&[u8]; 2] = [b"damaged/", b"damaged0"];
+pub(crate) const MARK_KEYS: [&[u8]; 2] = [UNCHECKED, b"damaged0"];
 pub(crate) const UNTRACED_KEYS: [&[u8]; 2] = [b"untraced-damage", b"untraced-damagf"];
 
 pub(crate) const UNTRACED: StoredValue<bool> = StoredValue::new(Table::Peer, UNTRACED_KEYS[0]);
@@ -29,10 +33,14 @@ pub fn note_forgotten(store: &dyn Datastore) -> Result<(), StoreError> {
 /// # Errors
 /// When the store fails.
 pub fn marked(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
-    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(MARK_KEYS[0].to_vec(), mark)), PAGE_MAX)?;
-    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(MARK_KEYS[0])?).ok()).collect())
+    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(MARK.to_vec(), mark)), PAGE_MAX)?;
+    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(MARK)?).ok()).collect())
 }
 
 pub(crate) fn mark(cid: &Cid) -> Vec<u8> {
-    [MARK_KEYS[0], &cid.sort_key()].concat()
+    [MARK, &cid.sort_key()].concat()
+}
+
+pub(crate) fn unchecked(cid: &Cid) -> Vec<u8> {
+    [UNCHECKED, &cid.sort_key()].concat()
 }

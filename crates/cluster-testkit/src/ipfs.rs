@@ -49,6 +49,8 @@ pub struct World {
     pub stuck: BTreeMap<Cid, ConnectorError>,
     /// Checking these CIDs fails with this error.
     pub uncheckable: BTreeMap<Cid, ConnectorError>,
+    /// It has the tracker check new copies, like the connector of a Kubo.
+    pub pins_unhashed: bool,
     /// Every call fails, as if the daemon did not run.
     pub down: bool,
     /// The next call that begins with this, such as `pin `, panics with [`INJECTED_PANIC`].
@@ -116,6 +118,7 @@ impl Default for FakeConnector {
             unpinnable: BTreeMap::new(),
             stuck: BTreeMap::new(),
             uncheckable: BTreeMap::new(),
+            pins_unhashed: false,
             down: false,
             panics_at: None,
             room_for_blocks: None,
@@ -468,6 +471,10 @@ impl IpfsConnector for FakeConnector {
         }
         world.noticed.insert(pin.cid);
         Ok(Some(Verified { damaged: 1, ..Verified::default() }))
+    }
+
+    fn pins_unhashed(&self) -> bool {
+        self.world().pins_unhashed
     }
 
     fn damage(&self) -> BoxStream<'static, Damage> {

@@ -18,13 +18,6 @@ const DEFERRED_MAX: usize = 1_024;
 #[derive(Debug, Clone, Default)]
 pub struct Checked(Arc<Mutex<Known>>);
 
-impl Checked {
-    /// Lets the walks leave out a block, and all below it.
-    pub fn skip(&self, cid: &Cid) {
-        self.0.lock().nodes.insert(short(cid));
-    }
-}
-
 /// Blocks, by their [`short`] names.
 #[derive(Debug, Default)]
 struct Known {

@@ -179,13 +179,16 @@ pub trait IpfsConnector: Component {
         Ok(None)
     }
 
-    /// As [`verify`](Self::verify), right after a [`pin`](Self::pin), for a daemon that pins stored blocks without hashing them.
-    /// `None`: there is nothing to check, which is the default, or it cannot be checked.
-    ///
-    /// # Errors
-    /// When the daemon cannot be asked. The pin is then retried.
-    async fn verify_new(&self, _pin: &Pin) -> Result<Option<Verified>, ConnectorError> {
-        Ok(None)
+    /// Whether [`pin`](Self::pin) takes stored blocks without hashing them. The tracker then checks each new copy. By default
+    /// it does not.
+    fn pins_unhashed(&self) -> bool {
+        false
+    }
+
+    /// Whether the daemon works, but refuses all reads of blocks, as [`warnings`](Self::warnings) reports. Its new copies then
+    /// count without a check.
+    async fn hides_blocks(&self) -> bool {
+        false
     }
 
     /// Begins a check of many copies. By default, each is checked alone.

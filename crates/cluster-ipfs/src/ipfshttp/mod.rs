@@ -9,7 +9,6 @@ mod disk;
 mod gc_roots;
 mod hashes;
 mod import;
-mod new_copy;
 mod pins;
 mod purge;
 mod repair;
@@ -405,8 +404,12 @@ impl IpfsConnector for IpfsHttp {
         self.verify_pin(pin, pace, None).await
     }
 
-    async fn verify_new(&self, pin: &Pin) -> Result<Option<Verified>, ConnectorError> {
-        self.verify_new_copy(pin).await
+    fn pins_unhashed(&self) -> bool {
+        true
+    }
+
+    async fn hides_blocks(&self) -> bool {
+        self.refuses_only_reads().await
     }
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {

@@ -161,7 +161,7 @@ impl IpfsHttp {
     }
 
     /// Whether the daemon has pinned the CID that this pin replaces, so that its pin can be updated.
-    pub(super) async fn updatable(&self, from: &Cid, pin: &Pin) -> bool {
+    async fn updatable(&self, from: &Cid, pin: &Pin) -> bool {
         // An update pins the whole DAG, and does not look at the blocks that the old pin has too.
         pin.max_depth < 0
             && !self.damaged.contains(from)

@@ -76,6 +76,21 @@ impl IpfsHttp {
         Ok(())
     }
 
+    /// Removes the corrupt blocks of a pin that has failed: the daemon would follow their links in each attempt. The error says
+    /// why one stays.
+    pub(super) async fn clear_way(&self, pin: &Pin, failure: &ConnectorError) -> Result<(), ConnectorError> {
+        let can_be_the_cause = matches!(failure, ConnectorError::Stalled(_))
+            || matches!(failure.refusal(), Some(RefusalCause::Failed | RefusalCause::WrongHash));
+        if can_be_the_cause
+            && !self.damaged.contains(&pin.cid)
+            && let Err(refusal @ ConnectorError::Refused(_)) =
+                walk(pin, None, None, |cid| self.unless_corrupt(cid)).await
+        {
+            return Err(refusal);
+        }
+        Ok(())
+    }
+
     /// Reads a block. A corrupt one is removed, so that the daemon can store it again, and then counts as missing.
     pub(super) async fn unless_corrupt(&self, cid: Cid) -> Result<Stored, ConnectorError> {
         let stored = self.readable(cid).await?;

@@ -115,14 +115,25 @@ impl IpfsHttp {
     /// A warning for each of [`CHECKS`] that does not reach the daemon's commands. Its ping shows a daemon that is down.
     pub(super) async fn refused_checks(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        for (command, arguments) in CHECKS {
-            if let Err(error) = self.daemon.call(&format!("{command}?{arguments}"), self.timeout()).await
-                && matches!(error.refusal(), Some(RefusalCause::Forbidden | RefusalCause::Other))
-            {
+        for check @ (command, _) in CHECKS {
+            if let Some(error) = self.refusal_of(check).await {
                 warnings.push(format!("lost copies go unnoticed, because the IPFS daemon or its proxy refuses /api/v0/{command}: allow it ({error})"));
             }
         }
         warnings
+    }
+
+    /// A proxy whose daemon is away refuses every command, so reads are tried before and after one that passes.
+    pub(super) async fn refuses_only_reads(&self) -> bool {
+        let [list, read] = CHECKS;
+        self.refusal_of(read).await.is_some()
+            && self.refusal_of(list).await.is_none()
+            && self.refusal_of(read).await.is_some()
+    }
+
+    async fn refusal_of(&self, (command, arguments): (&str, &str)) -> Option<ConnectorError> {
+        let error = self.daemon.call(&format!("{command}?{arguments}"), self.timeout()).await.err()?;
+        matches!(error.refusal(), Some(RefusalCause::Forbidden | RefusalCause::Other)).then_some(error)
     }
 
     /// Reads a block without the network.

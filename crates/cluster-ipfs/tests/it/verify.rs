@@ -279,23 +279,6 @@ async fn a_pass_reads_shared_blocks_once_but_does_not_overrule_later_damage() {
 }
 
 #[tokio::test]
-async fn an_update_reads_only_its_new_blocks_until_damage_is_found() {
-    let kubo = FakeKubo::start();
-    let (connector, _tasks) = connector(&kubo).await;
-    let (old, blocks) = pinned(&connector).await;
-    let added = numbered(1, 10).remove(0);
-    let root = dag::shard::node(&[*blocks[1].cid, *blocks[2].cid, *added.cid]);
-    store(&*connector, &[added.clone(), Block::verified(Cid(root.cid), root.data)]).await;
-    let new = Pin::new(Cid(root.cid), PinOptions { pin_update: Some(old.cid), ..PinOptions::default() });
-    kubo.world().recursive.insert(new.cid.to_string());
-    let found = async || connector.verify_new(&new).await.expect("asked").map(|found| (found.blocks, found.damaged));
-
-    assert_eq!(found().await, Some((2, 0)));
-    corrupt(&kubo, &added);
-    assert_eq!([found().await, found().await], [Some((1, 1)), Some((3, 1))]);
-}
-
-#[tokio::test]
 async fn a_pin_that_fails_removes_its_corrupt_blocks_for_the_next_attempt() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;

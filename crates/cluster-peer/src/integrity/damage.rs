@@ -67,15 +67,6 @@ impl Integrity {
         Ok(verified)
     }
 
-    /// Checks a copy that the daemon has just pinned, if the daemon has not. Damage makes the next attempt a repair.
-    pub(crate) async fn check_new(&self, pin: &Pin) -> Result<(), ConnectorError> {
-        let Some(verified) = self.connector.verify_new(pin).await?.filter(|verified| !verified.is_whole()) else {
-            return Ok(());
-        };
-        self.note_damage(&[pin.cid], &describe(&verified));
-        Err(ConnectorError::Refused(describe(&verified)))
-    }
-
     /// Checks a copy after the daemon has pinned it again. The error says why it does not count as repaired.
     pub(crate) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
         let verified =
@@ -84,6 +75,7 @@ impl Integrity {
             return Err(describe(&verified));
         }
         self.unmark(&pin.cid).map_err(|error| error.to_string())?;
+        self.forget_due_check(pin.cid).await.map_err(|error| error.to_string())?;
         self.metrics.repaired_copies.inc();
         tracing::info!(cid = %pin.cid, "repaired a damaged copy");
         Ok(())

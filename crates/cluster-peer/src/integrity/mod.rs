@@ -1,11 +1,12 @@
 //! Reads and hashes the copies of this peer, and has damaged ones repaired. The tracker does the repairs, and is reached
 //! only through [`Index`].
 //!
-//! `damage` has the check of one copy, and what follows from it. There are three reasons for a check: `confirming`
+//! `damage` has the check of one copy, and what follows from it. There are four reasons for a check: `new_copy`, `confirming`
 //! (another peer is about to give up a copy), `scrub`, and `verifying` (a user asks).
 
 mod confirming;
 mod damage;
+mod new_copy;
 mod scrub;
 mod verifying;
 
@@ -60,6 +61,7 @@ pub(crate) struct Integrity {
     state: Arc<dyn StateRead>,
     /// The peer's datastore, also if the index is in memory.
     durable: Arc<dyn Datastore>,
+    is_index_durable: bool,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
     scrub_interval: Live<Duration>,
@@ -80,6 +82,7 @@ impl Integrity {
             connector: Arc::clone(&parts.connector),
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
+            is_index_durable: Arc::ptr_eq(&durable, &parts.store),
             durable,
             metrics: Arc::clone(&parts.metrics),
             clock: Arc::clone(&parts.clock),

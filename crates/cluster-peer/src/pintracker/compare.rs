@@ -151,7 +151,7 @@ impl TrackerShell {
     pub(super) async fn take_over_what_is_held(self: &Arc<Self>) -> bool {
         // An error means that the connector is being stopped. Then this task is stopped too.
         let _ready = self.parts.connector.ready().await;
-        let is_whole = |held: &Held, pin: &Pin| held.has(pin) && self.integrity.is_marked(&pin.cid) == Ok(false);
+        let is_whole = |held: &Held, pin: &Pin| held.has(pin) && self.integrity.has_no_doubt(&pin.cid);
         self.report_own_pins(|held, pin, row| (row.is_none() && is_whole(held, pin)).then_some(Event::Held(pin.cid)))
             .await
     }

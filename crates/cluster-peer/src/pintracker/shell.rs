@@ -350,6 +350,7 @@ impl TrackerShell {
             Kind::Unpin => {
                 self.unpin(cid).await?;
                 self.integrity.unmark(cid).map_err(failure)?;
+                self.integrity.forget_due_check(*cid).await.map_err(failure)?;
                 Ok(None)
             }
         }
@@ -371,6 +372,11 @@ impl TrackerShell {
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
         }
+        let mut due_check = None;
+        if !is_repair && self.parts.connector.pins_unhashed() {
+            let has_counted = read(&self.driven().rows, cid).map_err(failure)?.is_some_and(|row| row.size.is_some());
+            due_check = self.integrity.plan_check(&pin, has_counted).await.map_err(failure)?;
+        }
         let trace = || TraceId::of_pin(&pin);
         let span = self.begin_span(trace, "tracker/Pin", cid);
         let below = span.as_ref().map(Begun::id);
@@ -391,10 +397,12 @@ impl TrackerShell {
         pinned.map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })?;
         if is_repair {
             self.integrity.finish_repair(&pin).await.map_err(failure)?;
-        } else {
-            self.integrity.check_new(&pin).await.map_err(failure)?;
         }
-        Ok(reached)
+        let Some(due) = due_check else { return Ok(reached) };
+        let (followed, sink) = Progresses::follow(&self.progress, *cid);
+        let read = self.integrity.check_new(&pin, due, sink).await.map_err(failure)?;
+        followed.complete();
+        Ok(reached.filter(|reached| reached.bytes > 0).or(read))
     }
 
     async fn fetch(&self, pin: &Pin, sink: ProgressSink) -> Result<(), ConnectorError> {

@@ -323,3 +323,43 @@ async fn a_verify_that_is_cut_off_by_a_stop_ends_with_an_error() {
 
     assert!(matches!(reports.collect::<Vec<_>>().await[..], [Err(_)]));
 }
+
+#[tokio::test]
+async fn a_new_copy_counts_only_after_its_check_also_if_that_fails_or_is_cut_by_a_restart() {
+    for make in BOTH {
+        let (world, is_elsewhere) = holding(0).await;
+        world.daemon.world().pins_unhashed = true;
+        world.daemon.world().uncheckable.insert(cid(0), ConnectorError::Refused("bad gateway".into()));
+        let (tracker, tasks) = world.start(make).await;
+        pass(&world, 1).await;
+        world.consensus.log_pin(pin(0, "p")).await.expect("pinned");
+        pass(&world, 1).await;
+        assert!(world.daemon.holds(&cid(0)).is_some() && listed(&tracker, TrackerStatus::PINNED).await.is_empty());
+        tasks.stop().await;
+        is_elsewhere.store(false, Ordering::SeqCst);
+        world.daemon.corrupt(cid(0));
+        world.daemon.world().uncheckable.clear();
+
+        let (tracker, _tasks) = world.start(make).await;
+        pass(&world, 30).await;
+
+        assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_options_reads_a_copy_again_only_if_the_daemon_has_lost_its_pin() {
+    for make in BOTH {
+        let (world, _) = holding(0).await;
+        world.daemon.world().pins_unhashed = true;
+        let (_tracker, _tasks) = world.start(make).await;
+        pass(&world, 1).await;
+
+        for (name, expected) in [("new", 1), ("renamed", 1), ("lost", 2)] {
+            world.daemon.world().pins.retain(|_, _| name != "lost");
+            world.consensus.log_pin(pin(0, name)).await.expect("pinned");
+            pass(&world, 1).await;
+            assert_eq!(reads(&world), expected, "{name}");
+        }
+    }
+}

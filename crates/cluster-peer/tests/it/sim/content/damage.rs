@@ -25,11 +25,13 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(11);
 impl World {
     /// `trusts_books`: a planted fault, see [`Setup`](super::Setup).
     fn for_damage(seed: u64, kind: Kind, trusts_books: bool) -> Self {
-        Self::with(seed, kind, |setup| {
+        let world = Self::with(seed, kind, |setup| {
             setup.scrub_interval = GoDuration::from_secs(SCRUB_INTERVAL_SECS.into());
             (setup.embeds, setup.trusts_books) = (seed % 2 == 1, trusts_books);
             setup.has_disk = seed % 4 == 3;
-        })
+        });
+        world.cluster.peers.iter().for_each(|peer| peer.daemon.world().pins_unhashed = seed % 4 == 2);
+        world
     }
 
     /// The blocks of an item. A fake daemon stores it as one.

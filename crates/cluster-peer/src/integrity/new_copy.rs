@@ -1,0 +1,99 @@
+//! Checks a new copy before it counts, at a daemon that pins stored blocks without hashing them. Other peers can collect good
+//! blocks as soon as it counts.
+//!
+//! The daemon has the pin before the check ends. A row without a size says that the check is due. If the row has one from an
+//! earlier copy, or is only in memory, a [note](crate::known_damage) says so.
+
+use super::damage::describe;
+use super::{Integrity, stopped};
+use crate::known_damage::unchecked;
+use cluster_component::component::{Pace, ProgressSink};
+use cluster_component::errors::{ClusterError, ConnectorError};
+use cluster_component::tasks::blocking;
+use cluster_types::store::{Batch, Datastore, StoreError, Table};
+use cluster_types::{Cid, Pin, PinProgress};
+use futures::FutureExt;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// A check that must follow the pin.
+pub(crate) struct DueCheck {
+    is_noted: bool,
+}
+
+impl Integrity {
+    /// Call this before the daemon pins. `has_counted`: the row has a size. A change of options makes no new copy.
+    pub(crate) async fn plan_check(&self, pin: &Pin, has_counted: bool) -> Result<Option<DueCheck>, ClusterError> {
+        if !has_counted && self.is_index_durable {
+            return Ok(Some(DueCheck { is_noted: false }));
+        }
+        let key = unchecked(&pin.cid);
+        if has_counted && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
+            let note = self.with_store(move |store| store.get(Table::Peer, &key)).await?;
+            return Ok(note.map(|_| DueCheck { is_noted: true }));
+        }
+        let mut batch = Batch::new();
+        batch.put(Table::Peer, key, Vec::new());
+        blocking(|| self.durable.write(batch).and_then(|()| self.durable.sync()))?;
+        Ok(Some(DueCheck { is_noted: true }))
+    }
+
+    /// Returns what was read. Damage makes the next attempt a repair.
+    pub(crate) async fn check_new(
+        &self,
+        pin: &Pin,
+        due: DueCheck,
+        sink: ProgressSink,
+    ) -> Result<Option<PinProgress>, ClusterError> {
+        let verified = match self.connector.verify(pin, Some(as_progress(sink))).await {
+            Err(_) if self.connector.hides_blocks().await => None,
+            verified => verified?,
+        };
+        if let Some(damage) = verified.filter(|verified| !verified.is_whole()).as_ref().map(describe) {
+            self.note_damage(&[pin.cid], &damage);
+            return Err(ConnectorError::Refused(damage).into());
+        }
+        if due.is_noted {
+            self.forget_due_check(pin.cid).await?;
+        }
+        Ok(verified.map(|verified| PinProgress { blocks: verified.blocks, bytes: verified.bytes }))
+    }
+
+    /// Call this also when a copy was repaired or given up.
+    pub(crate) async fn forget_due_check(&self, cid: Cid) -> Result<(), StoreError> {
+        let forget = move |store: &dyn Datastore| {
+            if store.get(Table::Peer, &unchecked(&cid))?.is_none() {
+                return Ok(());
+            }
+            let mut batch = Batch::new();
+            batch.delete(Table::Peer, unchecked(&cid));
+            store.write(batch)
+        };
+        if self.connector.pins_unhashed() { self.with_store(forget).await } else { Ok(()) }
+    }
+
+    /// Whether a copy without a row can count by the word of the daemon.
+    pub(crate) fn has_no_doubt(&self, cid: &Cid) -> bool {
+        self.is_marked(cid) == Ok(false) && matches!(self.durable.get(Table::Peer, &unchecked(cid)), Ok(None))
+    }
+
+    async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Datastore) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = Arc::clone(&self.durable);
+        self.reads.run(move || work(&*store)).await.ok_or_else(stopped)?
+    }
+}
+
+/// Without progress, a long check would look like a pin that finds no blocks.
+fn as_progress(sink: ProgressSink) -> Pace {
+    let read = Mutex::new(PinProgress::default());
+    Arc::new(move |bytes| {
+        let mut read = read.lock();
+        read.blocks += 1;
+        read.bytes += bytes;
+        sink(*read);
+        std::future::ready(()).boxed()
+    })
+}
