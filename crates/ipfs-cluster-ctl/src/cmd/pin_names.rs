@@ -3,11 +3,13 @@
 use crate::cli::{Command, Pin};
 use crate::failure::Failure;
 use cluster_client::Client;
-use cluster_types::{Cid, IpfsPath};
+use cluster_types::follow::{Followed, followed_path};
+use cluster_types::{Cid, IpfsPath, StateEntry};
 use futures::TryStreamExt;
 
 /// Replaces the arguments that are the name of exactly one pin. The command reports any other that is no CID.
 pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<(), Failure> {
+    let changes = matches!(command, Command::Pin(Pin::Rm(_) | Pin::Set(_) | Pin::Update(_)));
     let texts = match command {
         Command::Cat(source) | Command::Ls(source) => return resolve_path(client, &mut source.path).await,
         Command::Get(get) => {
@@ -26,7 +28,34 @@ pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<()
     };
     for text in texts {
         if let Some(cid) = find(client, text).await? {
+            if changes {
+                refuse_other_meanings(client, text, cid).await?;
+            }
             *text = cid.to_string();
+        }
+    }
+    Ok(())
+}
+
+/// A search knows only one name of each CID. The user can mean another request, or a followed name.
+async fn refuse_other_meanings(client: &Client, name: &str, found: Cid) -> Result<(), Failure> {
+    let path = followed_path(&format!("/ipns/{name}")).unwrap_or_default();
+    let other_meaning = |request: &cluster_types::Pin| match Followed::of(&request.options, &path) {
+        Some(_) => Some(path.clone()),
+        None => (request.options.name == name && request.cid != found).then(|| request.cid.to_string()),
+    };
+    let mut entries = client.export().await?;
+    while let Some(entry) = entries.try_next().await? {
+        let other = match &entry {
+            StateEntry::Pin(pin) => other_meaning(pin),
+            StateEntry::Requests(requests) => requests.by_owner.values().find_map(other_meaning),
+            _ => None,
+        };
+        if let Some(other) = other {
+            return Err(Failure::local(
+                "looking for the pin",
+                format!("{name:?} can mean {found} or {other}: give one of these"),
+            ));
         }
     }
     Ok(())

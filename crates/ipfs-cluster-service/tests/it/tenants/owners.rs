@@ -50,3 +50,17 @@ fn proc_no_api_ignores_the_owner_of_a_removal() {
 
     assert_eq!([&ann, &bob].map(|login| member.cids(login).len()), [0, 1]);
 }
+
+#[test]
+fn proc_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
+    let [member] = cluster("crdt");
+    let [ada, ann, bob] = member.add_team();
+    member.upload(&bob, "name=lib", b"common");
+    member.upload(&ada, "name=nightly", b"common");
+    member.upload(&ann, "name=nightly", b"hers");
+    let remove =
+        |user| member.peer.ctl(&["--force-http", "--basic-auth", &format!("{user}:{user}'s"), "pin", "rm", "nightly"]);
+
+    assert!(remove("ada").stderr.contains("can mean") && member.cids(&ann).len() == 1);
+    assert!(remove("ann").code == 0 && member.cids(&ann).is_empty());
+}
