@@ -1,6 +1,7 @@
 //! Carries out the lines of a list.
 
 use super::options::Defaults;
+use super::order::Turn;
 use crate::restapi::pin_list::{Content, Line, REQUESTS};
 use crate::restapi::query::{Pairs, first};
 use cluster_component::component::ShardedOrder;
@@ -52,15 +53,35 @@ pub(super) struct Job {
     pub(super) sharded: Outcomes,
 }
 
+/// A line whose CID is known, or its error.
+pub(super) struct Resolved {
+    number: u64,
+    fields: Result<(Cid, Pairs), String>,
+}
+
+impl Resolved {
+    pub(super) fn cid(&self) -> Option<Cid> {
+        self.fields.as_ref().ok().map(|(cid, _)| *cid)
+    }
+}
+
 impl Job {
-    pub(super) async fn apply(self: Arc<Self>, line: Line) -> LineResult {
-        let mut cid = None;
+    pub(super) async fn resolve_line(self: Arc<Self>, line: Line) -> Resolved {
+        let fields = match line.fields {
+            Ok((Content::Cid(cid), pairs)) => Ok((cid, pairs)),
+            Ok((Content::Path(path), pairs)) => Box::pin(self.resolve(path)).await.map(|cid| (cid, pairs)),
+            Err(error) => Err(error),
+        };
+        Resolved { number: line.number, fields }
+    }
+
+    pub(super) async fn apply(self: Arc<Self>, line: Resolved, mut turn: Option<Turn>) -> LineResult {
+        let cid = line.cid();
         let changed = async {
-            let (content, pairs) = line.fields?;
-            let cid = *cid.insert(match content {
-                Content::Cid(cid) => cid,
-                Content::Path(path) => Box::pin(self.resolve(path)).await?,
-            });
+            let (cid, pairs) = line.fields?;
+            if let Some(turn) = &mut turn {
+                turn.wait().await;
+            }
             // What is rare and large is in a box.
             match self.action {
                 Action::Pin if first(&pairs, REQUESTS).len() > LARGE_BYTES => {

@@ -5,6 +5,7 @@
 
 mod job;
 mod options;
+mod order;
 
 use super::answer::{self, Answer};
 use super::parameters::pin::EXTEND;
@@ -26,6 +27,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use job::{Action, Job};
 use options::Defaults;
+use order::LineOrder;
 use std::io::{self, Read};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
@@ -176,8 +178,14 @@ fn carry_out(mut list: Spool, job: Arc<Job>) -> PageStream<LineResult, RpcError>
             sender.send((line, room)).map_err(|_| io::ErrorKind::BrokenPipe.into())
         })
     });
-    let changes = stream::poll_fn(move |cx| lines.poll_recv(cx))
-        .map(move |(line, room)| Arc::clone(&job).apply(line).inspect(move |_| drop(room)));
+    let resolver = Arc::clone(&job);
+    let resolved = stream::poll_fn(move |cx| lines.poll_recv(cx))
+        .map(move |(line, room)| Arc::clone(&resolver).resolve_line(line).map(move |line| (line, room)));
+    let mut order = LineOrder::default();
+    let changes = resolved.buffered(PATHS_AT_ONCE).map(move |(line, room)| {
+        let turn = line.cid().map(|cid| order.next(cid));
+        Arc::clone(&job).apply(line, turn).inspect(move |_| drop(room))
+    });
     let failure = reading
         .map(|read| stream::iter(read.err().map(|error| Err(RpcError::new(RpcErrorKind::Failed, error.to_string())))));
     changes.buffered(LINES_AT_ONCE).ready_chunks(PAGE_MAX).map(Ok).chain(failure.flatten_stream()).boxed()

@@ -59,8 +59,23 @@ fn proc_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
     member.upload(&ada, "name=nightly", b"common");
     member.upload(&ann, "name=nightly", b"hers");
     let remove =
-        |user| member.peer.ctl(&["--force-http", "--basic-auth", &format!("{user}:{user}'s"), "pin", "rm", "nightly"]);
+        |user| member.peer.ctl(&["--force-http", "--basic-auth", &format!("{user}:secret"), "pin", "rm", "nightly"]);
 
     assert!(remove("ada").stderr.contains("can mean") && member.cids(&ann).len() == 1);
     assert!(remove("ann").code == 0 && member.cids(&ann).is_empty());
+}
+
+#[test]
+fn proc_the_last_line_for_a_cid_counts_in_the_list_of_a_tenant() {
+    let [member] = cluster("crdt");
+    let [_, ann, _] = member.add_team();
+    let line = |number, name| {
+        format!("{}\n", serde_json::json!({ "cid": crate::pins::cid(number).to_string(), "name": name }))
+    };
+    let list = String::from_iter((0..100).flat_map(|number| [line(number, "first"), line(number, "last")]));
+
+    call(member.rest, &ann, "POST /pins", list).lines();
+
+    let names = member.ask(&ann, "GET /allocations").lines().into_iter().map(|pin| pin["name"].clone());
+    assert_eq!(Vec::from_iter(names), ["last"; 100]);
 }
