@@ -129,7 +129,7 @@ impl MainCluster {
             .ok()
     }
 
-    async fn any_has(&self, peers: BTreeSet<PeerId>, fact: &Fact) -> bool {
+    pub(super) async fn any_has(&self, peers: BTreeSet<PeerId>, fact: &Fact) -> bool {
         let answers: FuturesUnordered<_> =
             self.trusted(peers).into_iter().map(|peer| self.ask_for(peer, fact.clone())).collect();
         answers.any(|has| ready(has == Some(true))).await

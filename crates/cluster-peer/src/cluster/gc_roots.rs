@@ -1,7 +1,7 @@
 //! What a garbage collection must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
-use crate::census::{Asked, Question};
+use crate::census::{Asked, Question, Tally};
 use crate::former::{self, List};
 use crate::pintracker::Held;
 use cluster_component::PageStream;
@@ -14,9 +14,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 const TRASH_KEPT: &str = "the content of the trash stays, because a member that does not answer can have restored or \
                           renewed a pin: start it, or remove it with `ipfs-cluster-ctl peers rm`";
+
+/// A pin and a removal can have their times from different peers.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
@@ -29,7 +33,7 @@ impl MainCluster {
         let lists = async move {
             self.wait_while(Self::lacks_pinset).await?;
             // First, because the other lists must have the changes that this brings.
-            let restorable = self.restorable().await;
+            let restorable = self.restorable().await?;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
             let lacking = lacking
@@ -54,19 +58,31 @@ impl MainCluster {
     }
 
     /// The trash, unless this peer has all changes that were acknowledged. One of them can restore or renew a pin. A
-    /// purge keeps it in any case.
-    async fn restorable(&self) -> PageStream<Cid, ClusterError> {
+    /// purge keeps it in any case. Otherwise the entries whose blocks a pin can still be fetching.
+    async fn restorable(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
         if self.config.follower_mode || !self.feed.is_open() {
-            return stream::empty().boxed();
+            return Ok(stream::empty().boxed());
         }
         let is_purging = self.purging.try_lock().is_err();
-        if !self.has_acknowledged_changes().await {
+        let is_behind = !self.has_acknowledged_changes().await;
+        if is_behind {
             tracing::warn!("{TRASH_KEPT}");
-        } else if !is_purging {
-            return stream::empty().boxed();
         }
-        // The entry of a shard does not name its root. Those of other content stay by their lists.
-        Arc::clone(&self.feed).removed_cids(!is_purging)
+        // Alone, this peer has all parents of the blocks that a pin can reach.
+        let is_alone = self.all_members().await?.len() <= 1;
+        let arriving = if is_alone || is_behind && !is_purging { None } else { self.oldest_arriving_pin().await? };
+        if !is_behind && !is_purging && arriving.is_none() {
+            return Ok(stream::empty().boxed());
+        }
+        Ok(Arc::clone(&self.feed).removed_cids(move |removed| match removed.pin.kind {
+            // The entry of a shard does not name its root. In a purge, those of other content stay by their lists.
+            PinType::Shard => !is_purging || arriving.is_some(),
+            _ => {
+                is_behind
+                    || is_purging
+                    || arriving.is_some_and(|since| removed.removed_at.saturating_add(CLOCK_SKEW_MAX) >= since)
+            }
+        }))
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.
@@ -120,19 +136,24 @@ impl MainCluster {
 
     /// Those of these pins that have too few holders, or one that does not say that it has all of the content.
     pub(super) async fn unconfirmed(&self, pins: &[Pin]) -> Result<BTreeSet<Cid>, ClusterError> {
+        let tally = self.details_from_holders(pins).await?;
+        let is_unconfirmed =
+            |pin: &&Pin| Placement::of(pin).is_some_and(|at| !is_settled(&at, tally.of(&pin.cid), self.parts.rpc.me()));
+        Ok(pins.iter().filter(is_unconfirmed).map(|pin| pin.cid).collect())
+    }
+
+    pub(super) async fn details_from_holders(&self, pins: &[Pin]) -> Result<Tally, ClusterError> {
         let placed: BTreeMap<Cid, Placement> =
             pins.iter().filter_map(|pin| Some((pin.cid, Placement::of(pin)?))).collect();
         if placed.is_empty() {
-            return Ok(BTreeSet::new());
+            return Ok(Tally::default());
         }
-        let me = self.parts.rpc.me();
         let facts = self.roster.facts_of_present().await?;
         let mut asked = Asked::new();
         for (cid, at) in &placed {
             facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer));
-        let tally = self.census.take(Question::Details, asked).await;
-        Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
+        Ok(self.census.take(Question::Details, asked).await)
     }
 }

@@ -13,6 +13,7 @@
 mod accounts;
 mod alerts;
 mod allocation;
+mod arriving;
 mod barrier;
 mod change;
 pub mod config;

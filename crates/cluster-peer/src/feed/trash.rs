@@ -50,15 +50,17 @@ impl Feed {
         pages.boxed()
     }
 
-    /// The CIDs in the trash, with the lists of shards, and if asked the shards. One can come twice.
-    pub(crate) fn removed_cids(self: Arc<Self>, with_shards: bool) -> PageStream<Cid, ClusterError> {
+    /// The CIDs of some entries of the trash, which has shards and their lists too. One can come twice.
+    pub(crate) fn removed_cids(
+        self: Arc<Self>,
+        is_wanted: impl Fn(&Removed) -> bool + Copy + Send + 'static,
+    ) -> PageStream<Cid, ClusterError> {
         let pages = stream::try_unfold((self, TrashQuery::default()), move |(this, mut query)| async move {
             if query.before.is_none() {
                 this.catch_up().await?;
             }
             let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
-            let cid =
-                |removed: &Removed| (with_shards || removed.pin.kind != PinType::Shard).then_some(removed.pin.cid);
+            let cid = |removed: &Removed| is_wanted(removed).then_some(removed.pin.cid);
             Ok(page.map(|page| (page.iter().filter_map(cid).collect(), (this, query))))
         });
         pages.boxed()

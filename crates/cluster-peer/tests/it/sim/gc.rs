@@ -573,3 +573,27 @@ fn sim_a_pin_that_has_left_a_peer_can_still_need_the_version_that_it_replaces() 
     let progress = cluster.ask(1, move |c| async move { c.peer_drain(holder, None).await }).expect("an answer");
     assert_eq!(progress.only_copies, 1);
 }
+
+#[test]
+fn a_collection_keeps_what_was_removed_while_a_pin_arrives_whose_root_a_member_has() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let unpin =
+        |item| cluster.ask(0, move |c| async move { c.unpin(&super::cluster::cid(item)).await }).expect("unpinned").cid;
+    let kept = || cluster.ask(0, |c| c.roots().try_concat()).expect("listed");
+    let folder = super::cluster::cid(3);
+    [1, 2].into_iter().for_each(|item| drop(cluster.pin_at(0, item, cluster.id(0))));
+    unpin(1);
+    cluster.run(120);
+    cluster.peers[1].daemon.hold(folder);
+    cluster.pin_at(0, 3, cluster.id(1));
+    let file = unpin(2);
+    cluster.run(2);
+    assert_eq!(kept(), [], "the CID can be mistyped");
+
+    cluster.peers[1].daemon.world().blocks.insert(folder, Default::default());
+    assert_eq!(kept(), [file]);
+
+    cluster.peers[1].daemon.let_go(&folder);
+    cluster.run(5);
+    assert_eq!(kept(), []);
+}
