@@ -1,6 +1,7 @@
 //! Restores requests from the trash, at the peers that still have their blocks.
 //!
-//! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before.
+//! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before,
+//! unless a direct pin has kept only that.
 
 use super::MainCluster;
 use super::follow::{Restoring, Source};
@@ -96,6 +97,12 @@ impl MainCluster {
             pin.options.expire_at = Timestamp::ZERO;
         }
         let (mut content, mut peers) = self.prefer_holders(pin.reference.unwrap_or(pin.cid), &mut pin).await?;
+        if content == Remains::Stored
+            && pin.max_depth < 0
+            && self.stored_pin(pin.cid).await?.is_some_and(|other| other.kind == PinType::Data && other.max_depth == 0)
+        {
+            content = Remains::Unknown;
+        }
         if let Some(list) = pin.reference.filter(|_| content == Remains::Stored) {
             peers.clear();
             for cid in self.sharding.shards_in(&list).await? {
