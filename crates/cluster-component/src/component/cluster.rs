@@ -198,6 +198,11 @@ pub trait Reports: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The other members that this peer has met, present or not, with their names.
+    fn met_members(&self) -> Vec<(PeerId, String)> {
+        Vec::new()
+    }
+
     /// The state of the whole cluster.
     async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
         Ok(self.diagnosis().await?.health)

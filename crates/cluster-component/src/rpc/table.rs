@@ -235,6 +235,8 @@ rpc_table! {
         Closed unary CatchUp (()) -> () = for _pins |c, ()| c.reports.catch_up();
         /// The peers from which this one waits for its first pinset, with itself. The reference does not have it.
         Open unary AwaitedMembers (()) -> Vec<PeerId> = |c, ()| async move { Ok::<_, ClusterError>(c.reports.awaited_members()) };
+        /// Returns the members that the peer has met, for one that starts.
+        Trusted unary MetMembers (()) -> Vec<(PeerId, String)> = |c, ()| async move { Ok::<_, ClusterError>(c.reports.met_members()) };
         /// Information about every member.
         Trusted stream Peers (()) -> PeerInfo = |c, ()| Arc::clone(&c.members).peers();
         /// Adds a peer to the cluster.

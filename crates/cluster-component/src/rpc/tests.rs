@@ -103,6 +103,7 @@ fn method_policies_match_the_reference() {
         "Cluster.HasKeptPinset",
         "Cluster.OwnProblems",
         "Cluster.HandOverBlock",
+        "Cluster.MetMembers",
         "Cluster.PurgeLocal",
         "Jobs.Own",
         "Jobs.CancelOwn",

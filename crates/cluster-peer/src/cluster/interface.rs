@@ -341,6 +341,10 @@ impl Reports for MainCluster {
         self.await_missed_changes().await
     }
 
+    fn met_members(&self) -> Vec<(PeerId, String)> {
+        self.roster.met()
+    }
+
     fn awaited_members(&self) -> Vec<PeerId> {
         self.awaited.lock().iter().flat_map(|peers| peers.iter().copied().chain([self.parts.rpc.me()])).collect()
     }

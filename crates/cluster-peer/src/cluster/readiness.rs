@@ -148,6 +148,19 @@ impl MainCluster {
         }
         let _it_has_the_sender =
             self.arrival.subscribe().wait_for(|arrival| *arrival != Arrival::Awaited).await.map(drop);
+        if !self.config.follower_mode {
+            join_all(running.iter().map(|peer| self.adopt_members_of(*peer))).await;
+        }
+    }
+
+    async fn adopt_members_of(&self, peer: PeerId) {
+        let asking = async {
+            let met = self.parts.rpc.call::<ClusterRpc::MetMembers>(Target::Peer(peer), ()).await.ok()?;
+            // Their trust can be in the records.
+            self.parts.consensus.catch_up_with_records(peer).await.ok()?;
+            self.load_settings().ok().map(|()| met)
+        };
+        self.roster.adopt(in_time(&*self.parts.clock, ANSWER_MAX, asking).await.flatten().unwrap_or_default());
     }
 
     /// Asks the members until this peer has the pinset.

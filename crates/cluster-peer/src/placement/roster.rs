@@ -166,6 +166,24 @@ impl Roster {
         Ok(())
     }
 
+    /// The stored members that have not left, with their names.
+    pub(crate) fn met(&self) -> Vec<(PeerId, String)> {
+        let known = self.rows.lock().known.clone().into_iter();
+        // With a leader, the peer that asks knows who is a member, and needs only the names.
+        let members = self.rows.lock().known.keys().copied().collect();
+        known.filter(|(peer, _)| !self.is_out(peer, &members)).map(|(peer, row)| (peer, row.name)).collect()
+    }
+
+    /// Adds those that another member has [met](Self::met). They can have been down for as long as this peer has run.
+    pub(crate) fn adopt(&self, mut members: Vec<(PeerId, String)>) {
+        members.retain(|(peer, _)| *peer != self.me && self.is_voter(peer));
+        let mut rows = self.rows.lock();
+        let room = MEMBERS_MAX.saturating_sub(rows.known.len());
+        for (peer, name) in members.into_iter().take(room) {
+            rows.known.entry(peer).or_insert(Row { name, was_lost: false });
+        }
+    }
+
     fn write(&self, known: &BTreeMap<PeerId, Row>) -> Result<(), StoreError> {
         let (mut batch, key) = (Batch::new(), |peer: &PeerId| [PREFIX, &peer.to_bytes()].concat());
         for peer in self.rows.lock().stored.keys().filter(|peer| !known.contains_key(peer)) {

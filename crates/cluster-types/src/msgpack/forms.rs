@@ -177,6 +177,7 @@ as_json! {
     PinVersion, "version of a pin";
     Problem, "problem";
     UsedValues, "settings";
+    (PeerId, String), "member";
     Standing, "standing of a peer";
     JobsReport, "list of jobs";
     PurgeOrder, "order to purge";

@@ -195,3 +195,17 @@ fn a_peer_that_reaches_only_a_member_whose_invitation_it_has_missed_doubts_its_r
     cluster.run(30);
     assert!(!lacks_records(&cluster));
 }
+
+#[test]
+fn a_new_peer_knows_a_member_that_was_down_when_it_joined() {
+    let mut cluster = Cluster::of(2, &setup(-1, -1));
+    cluster.run(60);
+    cluster.crash(1);
+    cluster.run(120);
+
+    cluster.add_peer(setup(-1, -1));
+    cluster.run(60);
+
+    let edit = vec![(HAS_USERS.into(), Some(vec![1]))];
+    assert_eq!(cluster.ask(2, |c| async move { c.edit_records(edit).await }), Ok(vec![cluster.id(1)]));
+}
