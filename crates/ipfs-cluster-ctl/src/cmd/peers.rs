@@ -106,6 +106,11 @@ async fn rebalance(client: &Client) -> Result<Rebalance, Failure> {
 
 /// The ID of a peer that is given by its ID or by its name.
 pub(super) async fn find(client: &Client, text: &str) -> Result<PeerId, Failure> {
+    find_among(client, text, false).await
+}
+
+/// `counts_missing`: a name is ambiguous also if a missing member has it, as after a machine was replaced.
+async fn find_among(client: &Client, text: &str, counts_missing: bool) -> Result<PeerId, Failure> {
     if let Ok(peer) = cluster_types::peer_id::parse(text) {
         return Ok(peer);
     }
@@ -119,10 +124,12 @@ pub(super) async fn find(client: &Client, text: &str) -> Result<PeerId, Failure>
     })?;
     let is_named = |value: &str| serde_json::from_str::<PingValue>(value).is_ok_and(|ping| ping.peer_name == text);
     let mut named: Vec<PeerId> = pings.iter().filter(|ping| is_named(&ping.value)).map(|ping| ping.peer).collect();
-    if named.is_empty() {
+    if named.is_empty() || counts_missing {
         // A missing peer sends no pings. The reference has no such report.
         let members = client.cluster_health().await.map(|health| health.peers).unwrap_or_default();
         named.extend(members.iter().filter(|member| member.peername == text).filter_map(|member| member.peer));
+        named.sort_unstable();
+        named.dedup();
     }
     match &named[..] {
         [peer] => Ok(*peer),
@@ -131,7 +138,9 @@ pub(super) async fn find(client: &Client, text: &str) -> Result<PeerId, Failure>
             Err(Failure::local("parsing peer ID", reason))
         }
         several => {
-            let ids: Vec<String> = several.iter().map(ToString::to_string).collect();
+            let is_up = |peer: &PeerId| pings.iter().any(|ping| ping.peer == *peer);
+            let describe = |peer: &PeerId| if is_up(peer) { peer.to_string() } else { format!("{peer} (missing)") };
+            let ids: Vec<String> = several.iter().map(describe).collect();
             Err(Failure::local("finding the peer", format!("several peers have the name {text:?}: {}", ids.join(", "))))
         }
     }
@@ -145,7 +154,7 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 
 /// Removes a peer, and returns once it has left.
 async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Result<(), Failure> {
-    let peer = &find(client, name).await?;
+    let peer = &find_among(client, name, true).await?;
     let before = client.peer_drain_progress(peer).await;
     if let Ok(gone @ DrainProgress { answers: false, .. }) = &before {
         let loss = loss(gone);
