@@ -166,7 +166,7 @@ fn with_ipv6(mut addresses: Vec<String>) -> Vec<String> {
     addresses
 }
 
-fn edit(folder: &Folder, change: impl FnOnce(&mut Document) -> Result<(), String>) -> Result<(), String> {
+pub(crate) fn edit(folder: &Folder, change: impl FnOnce(&mut Document) -> Result<(), String>) -> Result<(), String> {
     let before = Document::parse(&read_file(folder)?).map_err(|e| e.to_string())?;
     if before.source().is_some() {
         return Err("the configuration comes from a URL: change it there".into());

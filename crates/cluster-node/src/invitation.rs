@@ -3,6 +3,7 @@
 use self::NotAdmitted::{Refused, Unanswered};
 use crate::config::{Configuration, RaftConfig, Secret};
 use crate::folder::Folder;
+use cluster_component::config::Document;
 use cluster_component::rpc::{Accounts, Cluster, Rpc, Target};
 use cluster_http::access::USERS_MARK;
 use cluster_transport::{Reception, VisitError};
@@ -10,6 +11,7 @@ use cluster_types::{Multiaddr, PeerId};
 use futures::future::BoxFuture;
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// What an invited machine gets. The settings and the users follow as records.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -61,6 +63,24 @@ impl Membership {
     /// When the folder cannot be written.
     pub fn close_ports(&self, folder: &Folder) -> std::io::Result<()> {
         if self.has_users { folder.write_private(&folder.path().join(USERS_MARK), "") } else { Ok(()) }
+    }
+
+    /// Makes an existing peer trust those that the member trusts, and everybody only if that does. It would pass on the changes
+    /// of any other.
+    ///
+    /// # Errors
+    /// When its file cannot be changed.
+    pub fn share_trust(&self, folder: &Folder, configuration: &Configuration) -> Result<(), NotAdmitted> {
+        if self.uses_raft || configuration.raft.is_some() {
+            return Ok(());
+        }
+        let own = configuration.crdt.trusted_peers.iter().filter(|_| configuration.cluster.secret == self.secret);
+        let trusted = BTreeSet::from_iter(own.filter(|peer| *peer != "*").chain(&self.trusted_peers));
+        let set = |document: &mut Document| {
+            document.set(&["consensus", "crdt", "trusted_peers"], serde_json::json!(trusted));
+            Ok(())
+        };
+        crate::edit::edit(folder, set).map_err(Refused)
     }
 
     /// Makes a new configuration that of a member.

@@ -8,6 +8,7 @@ use crate::import::Checked;
 pub use crate::import::overrides::Overrides;
 use crate::ports::{SystemClock, SystemEntropy};
 use cluster_component::component::State;
+use cluster_component::config::Settings;
 use cluster_component::errors::StateError;
 use cluster_component::ports::Clock;
 use cluster_core::crdt::ReplicaError;
@@ -21,6 +22,7 @@ use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::{first_pinset, former};
 use cluster_raft::offline::{PARTIAL_BACKUP, Pinset};
 use cluster_types::account::HAS_USERS;
+use cluster_types::admission::RecordedTrust;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
 use cluster_types::{PeerId, Pin, StateEntry, Timestamp};
 use std::collections::BTreeSet;
@@ -145,6 +147,20 @@ impl Offline {
     /// When the store cannot be read, or is damaged.
     pub fn has_left(&self, me: &PeerId) -> Result<bool, OfflineError> {
         Ok(self.store.get(Table::RaftMeta, LEFT)?.is_some() && !self.pinset()?.cluster().members.contains(me))
+    }
+
+    /// Whether it has users, settings or trust, which crdt would merge into a cluster that it joins.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn has_policy(&self) -> Result<bool, OfflineError> {
+        let is_policy =
+            |key: &str| [HAS_USERS, Settings::PREFIX, RecordedTrust::PREFIX].iter().any(|it| key.starts_with(it));
+        Ok(self
+            .pinset()?
+            .records()?
+            .iter()
+            .any(|record| matches!(record, StateEntry::Record(key, _) if is_policy(key))))
     }
 
     /// Returns the pinset with all acknowledged changes.

@@ -55,6 +55,17 @@ pub(super) fn claim(
     }
 }
 
+/// Call this before a peer joins another cluster. The settings of a trial would replace those there, and its admins get in.
+pub(super) fn refuse_own_policy(folder: &Folder, configuration: &Configuration) -> Result<(), Failure> {
+    let has_policy = || Offline::open(configuration, folder).and_then(|state| state.has_policy()).doing(JOINING);
+    if configuration.raft.is_some() || !has_policy()? {
+        return Ok(());
+    }
+    let text = "this peer has users, settings or invitations of its own, which would count in the whole cluster (run `state export` \
+                and `state cleanup`, join, and add its pins with `pin add -f`; or pass --force before the command to merge all)";
+    Err(Failure::new(JOINING, text))
+}
+
 fn ask() -> Result<Secret, Failure> {
     let question = "Cluster secret (`ipfs-cluster-service config secret` prints it on the other machine): ";
     let missing = "the cluster secret is missing (type it at the prompt, or pass --secret-file or CLUSTER_SECRET)";
@@ -86,6 +97,9 @@ pub(super) fn as_existing_peer(
     }
     if contact.secret == saved {
         return remember(folder, &in_effect, contact.member);
+    }
+    if !is_known && !force {
+        refuse_own_policy(folder, &in_effect)?;
     }
     let question = "This peer belongs to a cluster with another secret, and its pins will be merged into the new one. \
                     Continue? [y/n]: ";

@@ -7,7 +7,7 @@ use super::{init, join};
 use crate::cli::Up;
 use crate::failure::{Doing, Failure};
 use cluster_component::config::Environment;
-use cluster_node::config::{Configuration, RaftConfig, VariableFiles, variable_files_of_process};
+use cluster_node::config::{Configuration, RaftConfig, VariableFiles, peer_id_of, variable_files_of_process};
 use cluster_node::folder::{Folder, FolderLock};
 use cluster_types::Multiaddr;
 
@@ -19,7 +19,7 @@ pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure
         refuse_unmounted_disk(folder)?;
     }
     if let Some((member, code)) = joining.member().zip(args.invitation.as_deref()) {
-        use_invitation(folder, args, member, code, &mut environment)?;
+        use_invitation(folder, args, member, code, &mut environment, force)?;
     }
     let new = (!folder.service_json().exists())
         .then(|| new_configuration(args, joining.member(), &environment))
@@ -58,6 +58,7 @@ fn use_invitation(
     member: &Multiaddr,
     code: &str,
     environment: &mut Environment,
+    force: bool,
 ) -> Result<(), Failure> {
     let _lock = lock(folder)?;
     if environment.get(secret::VARIABLE).is_some() {
@@ -67,8 +68,13 @@ fn use_invitation(
         ));
     }
     if folder.service_json().exists() {
-        let known = folder.peers_in(&daemon::load(folder)?.cluster.peerstore_file);
+        let configuration = daemon::load(folder)?;
+        let known = folder.peers_in(&configuration.cluster.peerstore_file);
+        if !force && !peer_id_of(member).is_some_and(|peer| known.contains(&peer)) {
+            join::refuse_own_policy(folder, &configuration)?;
+        }
         if let Some(membership) = join::claim(folder, member, code, &Vec::from_iter(known))? {
+            membership.share_trust(folder, &configuration).doing(daemon::JOINING)?;
             environment.set(secret::VARIABLE, membership.secret.to_text());
         }
         return Ok(());

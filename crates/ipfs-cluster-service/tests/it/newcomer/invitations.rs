@@ -122,3 +122,23 @@ fn proc_an_invitation_ends_with_its_admin() {
 
     assert!(start(&second, &command).failure().contains("has expired"));
 }
+
+#[test]
+fn proc_an_invited_trial_brings_neither_its_settings_nor_its_trust_in_everybody() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, trial] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, _founder) = Admin::found(&first, "crdt");
+    let alone = trial.up(&["up"], "");
+    assert_eq!(trial.run(ctl(), &["config", "set", "trash_retention", "7s"]).code, 0);
+    drop(alone);
+    let command = admin.ok(&first, "peers invite");
+
+    assert!(start(&trial, &command).failure().contains("settings or invitations of its own"));
+
+    assert_eq!(trial.run(service(), &["state", "cleanup", "--force"]).code, 0);
+    let _up = start(&trial, &command).until_up();
+    assert!(!admin.until_ok(&trial, "config get trash_retention").contains("7s"));
+    let file: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(trial.service_json()).expect("read")).expect("JSON");
+    assert!(!file["consensus"]["crdt"]["trusted_peers"].to_string().contains('*'));
+}
