@@ -18,12 +18,13 @@ impl Node {
             })?;
         }
         let removed = self.store.erase(&Vec::from_iter(blocks.values().copied()), roots)?;
+        let mut purged = Purged::default();
+        purged.found = blocks.values().copied().map(Cid).collect();
         for cid in &removed {
             blocks.remove(cid.hash());
         }
-        let mut purged = Purged::default();
         purged.removed_blocks = removed.len() as u64;
-        purged.kept = blocks.values().copied().map(Cid).collect();
+        purged.kept_blocks = blocks.len() as u64;
         if blocks.is_empty() {
             return Ok(purged);
         }

@@ -28,9 +28,9 @@ pub struct Purged {
     pub removed_blocks: u64,
     /// How many it still has.
     pub kept_blocks: u64,
-    /// Those blocks. Only the peer itself knows them.
+    /// The blocks of both kinds. Only the peer itself knows them.
     #[serde(skip)]
-    pub kept: Vec<Cid>,
+    pub found: Vec<Cid>,
     /// Up to [`KEEPERS_MAX`](Self::KEEPERS_MAX) of the roots that need those.
     pub kept_by: BTreeSet<Cid>,
     /// Why the peer can still have any of it; or empty.

@@ -10,7 +10,7 @@ use dag::links::Walk;
 use std::collections::HashSet;
 
 /// For how many kept blocks the daemon is asked for their pin. It walks over its pins for each.
-const ASKED_MAX: usize = 8;
+const ASKED_MAX: u64 = 8;
 
 impl IpfsHttp {
     pub(super) async fn purge_below(&self, roots: &[Cid]) -> Result<Purged, ConnectorError> {
@@ -27,12 +27,13 @@ impl IpfsHttp {
         purged.error =
             self.repo_gc().await?.into_iter().map(|row| row.error).find(|error| !error.is_empty()).unwrap_or_default();
         for cid in stored {
+            purged.found.push(cid);
             if !self.has_block(&cid).await? {
                 purged.removed_blocks += 1;
                 continue;
             }
-            purged.kept.push(cid);
-            if purged.kept.len() <= ASKED_MAX {
+            purged.kept_blocks += 1;
+            if purged.kept_blocks <= ASKED_MAX {
                 purged.kept_by.extend(self.pin_with(cid).await);
             }
         }

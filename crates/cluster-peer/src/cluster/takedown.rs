@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! peer   "purged-list/" multihash CID   a list of shards of that content
-//!        "purged-kept/" multihash CID   a block of it that has stayed
+//!        "purged-part/" multihash CID   a block of it, which can have stayed, or return with a refused upload
 //! ```
 
 use super::MainCluster;
@@ -68,12 +68,11 @@ impl Takedown for MainCluster {
         let mut batch = Batch::new();
         self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
-        roots.extend(blocking(|| Remembered::Kept.get(store, &order.cid))?);
+        roots.extend(blocking(|| Remembered::Blocks.get(store, &order.cid))?);
         self.check_collectable().await?;
         self.let_unpins_finish().await;
         let mut purged = self.parts.connector.purge(roots).await?;
-        purged.kept_blocks = purged.kept.len() as u64;
-        blocking(|| Remembered::Kept.set(store, &order.cid, &purged.kept.drain(..).collect()))?;
+        blocking(|| Remembered::Blocks.add(store, &order.cid, &purged.found.drain(..).collect()))?;
         Ok(purged)
     }
 
@@ -111,7 +110,7 @@ impl MainCluster {
             }
             lists.extend(pins.iter().filter_map(Whole::of).map(|whole| whole.list));
             lists.extend(Remembered::Lists.get(&*self.parts.store, &cid)?);
-            Remembered::Lists.set(&*self.parts.store, &cid, &lists)?;
+            Remembered::Lists.add(&*self.parts.store, &cid, &lists)?;
             Ok(lists)
         })
     }
@@ -120,14 +119,14 @@ impl MainCluster {
 #[derive(Clone, Copy)]
 enum Remembered {
     Lists,
-    Kept,
+    Blocks,
 }
 
 impl Remembered {
     fn prefix(self, content: &Cid) -> Vec<u8> {
         let kind = match self {
             Self::Lists => b"purged-list/",
-            Self::Kept => b"purged-kept/",
+            Self::Blocks => b"purged-part/",
         };
         [&kind[..], &content.hash().to_bytes()].concat()
     }
@@ -142,11 +141,10 @@ impl Remembered {
         Ok(cids)
     }
 
-    fn set(self, store: &dyn Datastore, content: &Cid, cids: &BTreeSet<Cid>) -> Result<(), StoreError> {
+    fn add(self, store: &dyn Datastore, content: &Cid, cids: &BTreeSet<Cid>) -> Result<(), StoreError> {
         let key = |cid: &Cid| [self.prefix(content), cid.to_bytes()].concat();
         let before = self.get(store, content)?;
         let mut batch = Batch::new();
-        before.difference(cids).for_each(|cid| batch.delete(Table::Peer, key(cid)));
         cids.difference(&before).for_each(|cid| batch.put(Table::Peer, key(cid), Vec::new()));
         store.write(batch).and_then(|()| store.sync())
     }
