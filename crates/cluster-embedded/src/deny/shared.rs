@@ -56,6 +56,9 @@ enum Failure {
 /// Fails unless each entry is one rule, or the URL of a web server.
 pub(crate) fn check(entries: &Denylist) -> Result<(), ConnectorError> {
     for rule in &entries.rules {
+        if let Some(mistake) = likely_mistake(rule) {
+            return Err(ConnectorError::Invalid(format!("invalid rule {rule:?}: {mistake}")));
+        }
         let mut reason = "it is empty, or a comment".to_owned();
         if Rules::parse(rule.as_bytes(), &mut |_, why| why.clone_into(&mut reason))
             .map_err(ConnectorError::Invalid)?
@@ -73,6 +76,20 @@ pub(crate) fn check(entries: &Denylist) -> Result<(), ConnectorError> {
         .iter()
         .find(|url| !is_valid(url))
         .map_or(Ok(()), |url| Err(ConnectorError::Invalid(format!("{url:?} is no HTTP or HTTPS URL"))))
+}
+
+/// A file can have such a rule, but it would not deny what its author means.
+fn likely_mistake(rule: &str) -> Option<&'static str> {
+    let is_content = |text: &str| cluster_types::IpfsPath::parse_argument(text).is_ok();
+    let mut words = rule.split_whitespace().take_while(|word| !word.starts_with('#'));
+    let first = words.next()?;
+    if words.any(|word| is_content(word) || word.starts_with("//")) {
+        Some("give each rule as an argument of its own")
+    } else if first.contains(['?', '#']) {
+        Some("remove the query or the fragment of the URL; in a name, write %3F or %23")
+    } else {
+        first.strip_prefix('/').is_some_and(is_content).then_some("a path with a CID begins with /ipfs/")
+    }
 }
 
 impl Shared {

@@ -40,6 +40,13 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
     {
         assert_ne!(peers[0].ctl(&[&["deny"], wrong].concat()).code, 0, "{wrong:?}");
     }
+    deny(&peers[0], &["add", &format!("!{cid}")]);
+    for ineffective in
+        [format!("{cid} {cid}"), format!("/ipfs/{cid}/?download=true"), format!("/{cid}"), format!("/ipfs/{cid}")]
+    {
+        assert_ne!(peers[0].ctl(&["deny", "add", &ineffective]).code, 0, "{ineffective}");
+    }
+    deny(&peers[0], &["rm", &format!("!{cid}")]);
     assert_eq!(status(&peers[1], &cid), "200");
 
     deny(&peers[0], &["add", &cid]);
