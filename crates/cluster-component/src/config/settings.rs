@@ -248,6 +248,13 @@ impl Section {
                 Value::Null => {
                     return Err(ConfigError::new(&self.path, format!("{names} are one setting: set or unset both")));
                 }
+                // As from a variable of the shell that is not set.
+                Value::String(text) if text.is_empty() && self.defaults[*name].is_array() => {
+                    return Err(ConfigError::new(
+                        &self.path,
+                        format!("the value of {name} is empty: write [] for none"),
+                    ));
+                }
                 Value::String(text) => parse_value(&self.path_of(name), text, &self.defaults[*name])?,
                 other => (*other).clone(),
             };
