@@ -106,6 +106,21 @@ impl Trash {
         Ok(batch)
     }
 
+    /// Whether an entry of this age can have left because of `bytes_max`.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn is_too_small(
+        self,
+        store: &dyn DatastoreRead,
+        now: Timestamp,
+        age: Duration,
+        bytes_max: u64,
+    ) -> Result<bool, StoreError> {
+        let is_full = self.first > 0 && self.bytes + STEP_BYTES > bytes_max;
+        Ok(is_full && read(store, self.first)?.is_none_or(|(oldest, _)| now.saturating_since(oldest.removed_at) < age))
+    }
+
     /// Does one step of a search, and moves the query's `before`. The results can be none. `None`: the search has ended.
     ///
     /// # Errors

@@ -129,7 +129,7 @@ impl MainCluster {
             .ok()
     }
 
-    pub(super) async fn any_has(&self, peers: BTreeSet<PeerId>, fact: &Fact) -> bool {
+    async fn any_has(&self, peers: BTreeSet<PeerId>, fact: &Fact) -> bool {
         let answers: FuturesUnordered<_> =
             self.trusted(peers).into_iter().map(|peer| self.ask_for(peer, fact.clone())).collect();
         answers.any(|has| ready(has == Some(true))).await

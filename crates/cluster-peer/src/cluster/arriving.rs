@@ -6,52 +6,83 @@ use crate::usage::known;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::account::Fact;
-use cluster_types::copies::{CopyState, Counting};
+use cluster_types::copies::{CopyState, Counting, Reason};
 use cluster_types::{Pin, PinType, Timestamp};
 use futures::TryStreamExt;
+use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For so long a pin can be new although its CID was complete, under an earlier pin.
-const NEW_FOR: Duration = Duration::from_secs(60 * 60);
+/// For so long a pin is new although its attempts fail. It can also need what was removed so long before its time, which is that of
+/// its last change. The same as the usual `unpin_grace`, so that automatic collections free no less.
+const NEW_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// For how many roots the members are asked. Further ones count as stored.
 const ASKED_MAX: usize = 256;
 
 impl MainCluster {
-    /// The time of the oldest pin that has no copy, is still in its first attempt at some holder, and whose root a member has.
-    /// So neither a mistyped CID nor a pin that lacks room holds up a collection.
-    pub(super) async fn oldest_arriving_pin(&self) -> Result<Option<Timestamp>, ClusterError> {
+    /// Since when the removed pins must stay, if a pin is arriving. Fails if the trash can lack some of them.
+    pub(super) async fn removals_needed_since(&self) -> Result<Option<Timestamp>, ClusterError> {
+        // Alone, this peer has all parents of the blocks that a pin can reach.
+        if self.all_members().await?.len() <= 1 {
+            return Ok(None);
+        }
+        let Some(Pin { cid, timestamp, .. }) = self.oldest_arriving_pin().await? else { return Ok(None) };
+        if !self.feed.has_removals_of_last(NEW_FOR)? {
+            return Err(ClusterError::Invalid(format!(
+                "{cid} has no copy yet, and can need blocks of removed pins that the trash does not name: wait until it is \
+                 pinned, or unpin it. With a trash_retention of 24h, and trash_bytes for that time, collections do not wait"
+            )));
+        }
+        tracing::info!(%cid, "the content of recently removed pins stays, because a pin that has no copy yet can need it");
+        Ok(Some(Timestamp::from_unix(timestamp.unix_secs() - NEW_FOR.as_secs().cast_signed(), 0)))
+    }
+
+    /// The oldest pin that has no copy, that a holder can still get, and whose root a member can have. So neither a mistyped CID nor
+    /// a pin that lacks room holds up a collection.
+    async fn oldest_arriving_pin(&self) -> Result<Option<Pin>, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let can_be_new = |pin: &Pin| {
-            now.saturating_since(pin.timestamp) < NEW_FOR || known::was_complete(&*self.state, pin) != Ok(true)
-        };
-        let is_trying = |state| {
-            matches!(state, CopyState::Fetching | CopyState::Unpinned | CopyState::Elsewhere | CopyState::Silent)
-        };
-        let mut oldest = None::<Timestamp>;
+        let is_new = |pin: &Pin| now.saturating_since(pin.timestamp) < NEW_FOR;
+        let can_lack_copies = |pin: &Pin| is_new(pin) || known::was_complete(&*self.state, pin) != Ok(true);
+        let mut oldest = None::<Pin>;
         let mut asked = 0;
         let mut pages = Arc::clone(&self.state).list();
         while let Some(mut pins) = pages.try_next().await? {
-            let is_older = |pin: &Pin| oldest.is_none_or(|oldest| pin.timestamp < oldest);
-            blocking(|| pins.retain(|pin| pin.kind == PinType::Data && is_older(pin) && can_be_new(pin)));
+            let is_older = |pin: &Pin| oldest.as_ref().is_none_or(|oldest| pin.timestamp < oldest.timestamp);
+            blocking(|| pins.retain(|pin| pin.kind == PinType::Data && is_older(pin) && can_lack_copies(pin)));
             let tally = self.details_from_holders(&pins).await?;
             pins.retain(|pin| {
+                let copies = tally.of(&pin.cid);
+                let is_any_silent = copies.len() < pin.allocations.len().max(1);
                 tally.count(&pin.cid, Counting::Readable) == 0
-                    && (tally.of(&pin.cid).is_empty() || tally.of(&pin.cid).iter().any(|copy| is_trying(copy.state)))
+                    && (is_any_silent || copies.iter().any(|copy| can_arrive(copy.state, is_new(pin))))
             });
             pins.sort_by_key(|pin| pin.timestamp);
             for pin in pins {
                 asked += 1;
-                if asked > ASKED_MAX
-                    || self.parts.connector.has_block(&pin.cid).await == Ok(true)
-                    || self.any_has(self.roster.present().await?, &Fact::Block(pin.cid)).await
-                {
-                    oldest = Some(pin.timestamp);
+                if asked > ASKED_MAX || self.can_any_have_root(&pin).await? {
+                    oldest = Some(pin);
                     break;
                 }
             }
         }
         Ok(oldest)
+    }
+
+    /// Only a clear answer shows that a peer lacks it.
+    async fn can_any_have_root(&self, pin: &Pin) -> Result<bool, ClusterError> {
+        let mut peers = self.roster.voters().await?;
+        peers.extend(pin.allocations.iter().copied().chain([self.parts.rpc.me()]));
+        let answers = join_all(peers.into_iter().map(|peer| self.ask_for(peer, Fact::Block(pin.cid)))).await;
+        Ok(answers.iter().any(|has| *has != Some(false)))
+    }
+}
+
+fn can_arrive(state: CopyState, is_new: bool) -> bool {
+    match state {
+        CopyState::Retrying(reason) | CopyState::Failed(reason) | CopyState::Damaged(reason) => {
+            is_new && !matches!(reason, Reason::Full | Reason::Blocked)
+        }
+        _ => true,
     }
 }

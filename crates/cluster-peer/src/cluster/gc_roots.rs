@@ -14,13 +14,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
 
 const TRASH_KEPT: &str = "the content of the trash stays, because a member that does not answer can have restored or \
                           renewed a pin: start it, or remove it with `ipfs-cluster-ctl peers rm`";
-
-/// A pin and a removal can have their times from different peers.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
@@ -68,20 +64,14 @@ impl MainCluster {
         if is_behind {
             tracing::warn!("{TRASH_KEPT}");
         }
-        // Alone, this peer has all parents of the blocks that a pin can reach.
-        let is_alone = self.all_members().await?.len() <= 1;
-        let arriving = if is_alone || is_behind && !is_purging { None } else { self.oldest_arriving_pin().await? };
+        let arriving = self.removals_needed_since().await?;
         if !is_behind && !is_purging && arriving.is_none() {
             return Ok(stream::empty().boxed());
         }
         Ok(Arc::clone(&self.feed).removed_cids(move |removed| match removed.pin.kind {
             // The entry of a shard does not name its root. In a purge, those of other content stay by their lists.
             PinType::Shard => !is_purging || arriving.is_some(),
-            _ => {
-                is_behind
-                    || is_purging
-                    || arriving.is_some_and(|since| removed.removed_at.saturating_add(CLOCK_SKEW_MAX) >= since)
-            }
+            _ => is_behind || is_purging || arriving.is_some_and(|since| removed.removed_at >= since),
         }))
     }
 

@@ -66,6 +66,14 @@ impl Feed {
         pages.boxed()
     }
 
+    /// Whether the limits of the trash leave all entries of this age in it.
+    pub(crate) fn has_removals_of_last(&self, age: Duration) -> Result<bool, ClusterError> {
+        let store = &*self.store;
+        let bytes_max = self.config.get().trash_bytes;
+        Ok(self.trash_retention() >= age
+            && !blocking(|| Trash::load(store)?.is_too_small(store, self.clock.now().wall, age, bytes_max))?)
+    }
+
     /// The entries of these CIDs.
     pub(crate) async fn removals_of(&self, cids: &[Cid]) -> Result<Vec<Removed>, ClusterError> {
         let mut found = Vec::new();

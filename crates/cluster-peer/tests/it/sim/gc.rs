@@ -5,7 +5,9 @@ use super::embedded::file;
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use super::replacements::moving;
-use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _};
+use cluster_component::component::{
+    Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _, SharedSettings as _,
+};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
@@ -576,24 +578,34 @@ fn sim_a_pin_that_has_left_a_peer_can_still_need_the_version_that_it_replaces() 
 
 #[test]
 fn a_collection_keeps_what_was_removed_while_a_pin_arrives_whose_root_a_member_has() {
-    let cluster = Cluster::of(2, &setup(1, 1));
-    let unpin =
-        |item| cluster.ask(0, move |c| async move { c.unpin(&super::cluster::cid(item)).await }).expect("unpinned").cid;
-    let kept = || cluster.ask(0, |c| c.roots().try_concat()).expect("listed");
-    let folder = super::cluster::cid(3);
-    [1, 2].into_iter().for_each(|item| drop(cluster.pin_at(0, item, cluster.id(0))));
-    unpin(1);
-    cluster.run(120);
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), repins: false, ..setup(1, 1) });
+    let kept = |cluster: &Cluster| cluster.ask(0, |c| c.roots().try_concat());
+    cluster.run(30);
+    let file = cluster.pin_at(0, 1, cluster.id(0)).cid;
+    let folder = super::cluster::cid(2);
     cluster.peers[1].daemon.hold(folder);
-    cluster.pin_at(0, 3, cluster.id(1));
-    let file = unpin(2);
-    cluster.run(2);
-    assert_eq!(kept(), [], "the CID can be mistyped");
+    cluster.pin_at(0, 2, cluster.id(1));
+    cluster.ask(0, move |c| async move { c.unpin(&file).await }).expect("unpinned");
+    cluster.run(120);
+    assert_eq!(kept(&cluster), Ok(vec![]), "the CID can be mistyped");
 
     cluster.peers[1].daemon.world().blocks.insert(folder, Default::default());
-    assert_eq!(kept(), [file]);
-
+    cluster.pin_at(0, 2, cluster.id(1));
+    assert_eq!(kept(&cluster), Ok(vec![file]), "also after the pin was repeated");
+    cluster.peers[1].daemon.set_down(true);
     cluster.peers[1].daemon.let_go(&folder);
     cluster.run(5);
-    assert_eq!(kept(), []);
+    assert_eq!(kept(&cluster), Ok(vec![file]), "or has failed");
+    cluster.crash(1);
+    cluster.run(120);
+    assert_eq!(kept(&cluster), Ok(vec![file]), "or its holder is down");
+
+    let no_trash = [("trash_retention".to_owned(), "0s".into())].into();
+    cluster.ask(0, |c| async move { c.change_settings(no_trash).await }).expect("changed");
+    assert!(kept(&cluster).is_err_and(|error| error.to_string().contains("has no copy yet")));
+
+    cluster.peers[1].daemon.set_down(false);
+    cluster.change(1, super::peer::Peer::start);
+    cluster.run(120);
+    assert_eq!(kept(&cluster), Ok(vec![]));
 }
