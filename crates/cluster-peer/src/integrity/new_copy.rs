@@ -22,13 +22,20 @@ pub(crate) struct DueCheck {
 }
 
 impl Integrity {
-    /// Call this before the daemon pins. `has_counted`: the row has a size. A change of options makes no new copy.
-    pub(crate) async fn plan_check(&self, pin: &Pin, has_counted: bool) -> Result<Option<DueCheck>, ClusterError> {
-        if !has_counted && self.is_index_durable {
+    /// Call this before the daemon pins. `counted` is the size in the row. A change of options makes no new copy.
+    pub(crate) async fn plan_check(
+        &self,
+        pin: &Pin,
+        counted: Option<PinProgress>,
+    ) -> Result<Option<DueCheck>, ClusterError> {
+        if counted.is_none() && self.is_index_durable {
             return Ok(Some(DueCheck { is_noted: false }));
         }
         let key = unchecked(&pin.cid);
-        if has_counted && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
+        // A size of one block can be that of a direct pin.
+        if counted.is_some_and(|size| size.blocks > 1 || pin.cid.codec() == dag::RAW)
+            && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth)
+        {
             let note = self.with_store(move |store| store.get(Table::Peer, &key)).await?;
             return Ok(note.map(|_| DueCheck { is_noted: true }));
         }
@@ -46,7 +53,11 @@ impl Integrity {
         sink: ProgressSink,
     ) -> Result<Option<PinProgress>, ClusterError> {
         let verified = match self.connector.verify(pin, Some(as_progress(sink))).await {
-            Err(_) if self.connector.hides_blocks().await => None,
+            Err(_) if self.connector.hides_blocks().await => {
+                // All copies are checked as soon as the daemon allows it.
+                self.note_untraced();
+                None
+            }
             verified => verified?,
         };
         if let Some(damage) = verified.filter(|verified| !verified.is_whole()).as_ref().map(describe) {
@@ -72,7 +83,7 @@ impl Integrity {
         if self.connector.pins_unhashed() { self.with_store(forget).await } else { Ok(()) }
     }
 
-    /// Whether a copy without a row can count by the word of the daemon.
+    /// Whether a copy can count by the word of the daemon.
     pub(crate) fn has_no_doubt(&self, cid: &Cid) -> bool {
         self.is_marked(cid) == Ok(false) && matches!(self.durable.get(Table::Peer, &unchecked(cid)), Ok(None))
     }

@@ -103,10 +103,15 @@ impl TrackerShell {
         Held::of(Arc::clone(&self.parts.connector), self.now()).await
     }
 
+    /// A copy whose check is due must not count by the word of the daemon.
+    fn observation(&self, cid: Cid, is_held: bool) -> Event {
+        if is_held && !self.integrity.has_no_doubt(&cid) { Event::Recover(cid) } else { Event::Observed(cid, is_held) }
+    }
+
     /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the
     /// daemon has listed its pins.
     pub(super) async fn compare_with_daemon(self: &Arc<Self>) -> bool {
-        self.report_own_pins(|held, pin, row| Some(Event::Observed(pin.cid, held.news(pin, row?, self.now())?))).await
+        self.report_own_pins(|held, pin, row| Some(self.observation(pin.cid, held.news(pin, row?, self.now())?))).await
     }
 
     /// Retries failed pins, and CIDs that the daemon turns out to have lost: for this, the daemon lists all its pins.
@@ -129,7 +134,7 @@ impl TrackerShell {
             let Some(row) = row.filter(|_| self.flight(&cid).is_none()) else { continue };
             let mine = pin.filter(|pin| matches!(self.aim(pin), Aim::Pinned(_)));
             let news = held.zip(mine).and_then(|(held, pin)| held.news(&pin, &row, self.now()));
-            events.extend(news.map(|is_held| Event::Observed(cid, is_held)));
+            events.extend(news.map(|is_held| self.observation(cid, is_held)));
             if news == Some(false) || news.is_none() && row.has_failed() {
                 events.push(Event::Retry(cid));
                 again.push(cid);

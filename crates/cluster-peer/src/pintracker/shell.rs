@@ -374,8 +374,8 @@ impl TrackerShell {
         }
         let mut due_check = None;
         if !is_repair && self.parts.connector.pins_unhashed() {
-            let has_counted = read(&self.driven().rows, cid).map_err(failure)?.is_some_and(|row| row.size.is_some());
-            due_check = self.integrity.plan_check(&pin, has_counted).await.map_err(failure)?;
+            let counted = read(&self.driven().rows, cid).map_err(failure)?.and_then(|row| row.size);
+            due_check = self.integrity.plan_check(&pin, counted).await.map_err(failure)?;
         }
         let trace = || TraceId::of_pin(&pin);
         let span = self.begin_span(trace, "tracker/Pin", cid);
