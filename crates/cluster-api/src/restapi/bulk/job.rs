@@ -53,29 +53,23 @@ pub(super) struct Job {
     pub(super) sharded: Outcomes,
 }
 
-/// A line whose CID is known, or its error.
-pub(super) struct Resolved {
-    number: u64,
-    fields: Result<(Cid, Pairs), String>,
-}
-
-impl Resolved {
+impl Line<Cid> {
     pub(super) fn cid(&self) -> Option<Cid> {
         self.fields.as_ref().ok().map(|(cid, _)| *cid)
     }
 }
 
 impl Job {
-    pub(super) async fn resolve_line(self: Arc<Self>, line: Line) -> Resolved {
+    pub(super) async fn resolve_line(self: Arc<Self>, line: Line) -> Line<Cid> {
         let fields = match line.fields {
             Ok((Content::Cid(cid), pairs)) => Ok((cid, pairs)),
             Ok((Content::Path(path), pairs)) => Box::pin(self.resolve(path)).await.map(|cid| (cid, pairs)),
             Err(error) => Err(error),
         };
-        Resolved { number: line.number, fields }
+        Line { number: line.number, fields }
     }
 
-    pub(super) async fn apply(self: Arc<Self>, line: Resolved, mut turn: Option<Turn>) -> LineResult {
+    pub(super) async fn apply(self: Arc<Self>, line: Line<Cid>, mut turn: Option<Turn>) -> LineResult {
         let cid = line.cid();
         let changed = async {
             let (cid, pairs) = line.fields?;

@@ -34,11 +34,11 @@ const TITLES_MAX: usize = 20;
 
 /// An entry of a list.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct Line<C = Content> {
     /// The line on which it begins, from 1.
     pub(super) number: u64,
     /// The content and its options, or what is wrong.
-    pub(super) fields: Result<(Content, Pairs), String>,
+    pub(super) fields: Result<(C, Pairs), String>,
 }
 
 /// What a line names.
