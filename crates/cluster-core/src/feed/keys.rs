@@ -10,6 +10,7 @@
 //! "w" + CID                → what was reported about the copies of this pin
 //! "m" + peer ID            → what was reported about this peer
 //! "T"                      → number of the trash's first entry │ number of its next one │ its bytes
+//! "G"                      → seconds since 1970, up to which the trash can lack removals
 //! "t" + inverted number    → nanoseconds since 1970 │ the entry of a removal
 //! "u" + hash of a CID + hash of an owner  → number of the latest removal of this request
 //! "v" + hash of a user + inverted number  → nothing
@@ -47,6 +48,7 @@ pub const CHARGES: &[u8] = b"q";
 pub const UNSIZED: &[u8] = b"p";
 pub(super) const USAGE: &[u8] = b"Q";
 pub(super) const TRASH: &[u8] = b"T";
+pub(super) const TRASH_GAP: &[u8] = b"G";
 pub(super) const REMOVALS: &[u8] = b"t";
 pub(super) const REMOVALS_BY_CID: &[u8] = b"u";
 pub(super) const REMOVALS_BY_USER: &[u8] = b"v";

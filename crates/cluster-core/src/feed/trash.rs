@@ -1,7 +1,7 @@
 //! The trash of a peer: the removals that it has seen, each with the whole request. They are numbered without gaps, and
 //! leave in their order. Only the latest removal of a request is listed.
 
-use super::keys::{REMOVALS, REMOVALS_BY_CID, REMOVALS_BY_USER, TRASH, number_in, numbered};
+use super::keys::{REMOVALS, REMOVALS_BY_CID, REMOVALS_BY_USER, TRASH, TRASH_GAP, number_in, numbered};
 use super::{Entry, changes};
 use crate::pinset::digest::short_hash;
 use cluster_types::access::Actor;
@@ -86,6 +86,7 @@ impl Trash {
         bytes_max: u64,
     ) -> Result<Batch, StoreError> {
         let (before, mut batch) = (self, Batch::new());
+        let mut last_gone = None;
         for number in (self.first..self.next).take(STEP) {
             if let Some((removed, bytes)) = read(store, number)? {
                 if self.bytes <= bytes_max && now.saturating_since(removed.removed_at) < retention {
@@ -98,27 +99,16 @@ impl Trash {
                     batch.delete(Table::Feed, numbered(&of_user(&removed.owner), !number));
                 }
                 self.bytes = self.bytes.saturating_sub(bytes);
+                last_gone = Some(removed.removed_at);
             }
             batch.delete(Table::Feed, numbered(REMOVALS, !number));
             self.first = number + 1;
         }
+        if let Some(at) = last_gone {
+            note_gap(store, at, &mut batch)?;
+        }
         self.put(before, &mut batch);
         Ok(batch)
-    }
-
-    /// Whether an entry of this age can have left because of `bytes_max`.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn is_too_small(
-        self,
-        store: &dyn DatastoreRead,
-        now: Timestamp,
-        age: Duration,
-        bytes_max: u64,
-    ) -> Result<bool, StoreError> {
-        let is_full = self.first > 0 && self.bytes + STEP_BYTES > bytes_max;
-        Ok(is_full && read(store, self.first)?.is_none_or(|(oldest, _)| now.saturating_since(oldest.removed_at) < age))
     }
 
     /// Does one step of a search, and moves the query's `before`. The results can be none. `None`: the search has ended.
@@ -167,6 +157,25 @@ impl Trash {
             batch.put(Table::Feed, TRASH, [self.first, self.next, self.bytes].map(u64::to_be_bytes).concat());
         }
     }
+}
+
+/// The latest time of a removal that the trash can lack.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn last_gap(store: &dyn DatastoreRead) -> Result<Option<Timestamp>, StoreError> {
+    Ok(store.get(Table::Feed, TRASH_GAP)?.map(|row| Timestamp::from_unix(number_in(&row).cast_signed(), 0)))
+}
+
+/// Notes that the trash can lack removals up to this time.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn note_gap(store: &dyn DatastoreRead, until: Timestamp, batch: &mut Batch) -> Result<(), StoreError> {
+    if last_gap(store)? < Some(until) {
+        batch.put(Table::Feed, TRASH_GAP, until.unix_secs().to_be_bytes().to_vec());
+    }
+    Ok(())
 }
 
 /// Whether no request for a CID can be restored any more. That is not known while the trash has all its entries: it can

@@ -23,24 +23,25 @@ const ASKED_MAX: usize = 256;
 impl MainCluster {
     /// Since when the removed pins must stay, if a pin is arriving. Fails if the trash can lack some of them.
     pub(super) async fn removals_needed_since(&self) -> Result<Option<Timestamp>, ClusterError> {
-        // Alone, this peer has all parents of the blocks that a pin can reach.
-        if self.all_members().await?.len() <= 1 {
-            return Ok(None);
-        }
         let Some(Pin { cid, timestamp, .. }) = self.oldest_arriving_pin().await? else { return Ok(None) };
-        if !self.feed.has_removals_of_last(NEW_FOR)? {
+        let since = Timestamp::from_unix(timestamp.unix_secs() - NEW_FOR.as_secs().cast_signed(), 0);
+        if !self.feed.has_removals_since(since).await? {
             return Err(ClusterError::Invalid(format!(
                 "{cid} has no copy yet, and can need blocks of removed pins that the trash does not name: wait until it is \
-                 pinned, or unpin it. With a trash_retention of 24h, and trash_bytes for that time, collections do not wait"
+                 pinned, or unpin it"
             )));
         }
         tracing::info!(%cid, "the content of recently removed pins stays, because a pin that has no copy yet can need it");
-        Ok(Some(Timestamp::from_unix(timestamp.unix_secs() - NEW_FOR.as_secs().cast_signed(), 0)))
+        Ok(Some(since))
     }
 
     /// The oldest pin that has no copy, that a holder can still get, and whose root a member can have. So neither a mistyped CID nor
     /// a pin that lacks room holds up a collection.
-    async fn oldest_arriving_pin(&self) -> Result<Option<Pin>, ClusterError> {
+    pub(super) async fn oldest_arriving_pin(&self) -> Result<Option<Pin>, ClusterError> {
+        // Alone, this peer has all parents of the blocks that a pin can reach.
+        if self.all_members().await?.len() <= 1 {
+            return Ok(None);
+        }
         let now = self.parts.clock.now().wall;
         let is_new = |pin: &Pin| now.saturating_since(pin.timestamp) < NEW_FOR;
         let can_lack_copies = |pin: &Pin| is_new(pin) || known::was_complete(&*self.state, pin) != Ok(true);

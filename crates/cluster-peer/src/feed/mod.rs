@@ -9,6 +9,8 @@ mod trash;
 
 use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};
+use crate::former;
+use crate::known_damage::UNTRACED;
 use crate::placement::Roster;
 use crate::usage::Ledger;
 use async_trait::async_trait;
@@ -21,10 +23,11 @@ use cluster_component::ports::{Clock, Entropy, in_time, sleep};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{TaskScope, blocking, lock_blocking};
 use cluster_component::worker::{Step, Worker};
-use cluster_core::feed::trash::Trash;
+use cluster_core::feed::trash::{Trash, note_gap};
 use cluster_core::feed::{Entry, Log, outbox};
 use cluster_core::pinset::derived;
 use cluster_types::account::Size;
+use cluster_types::event::EventKind;
 use cluster_types::store::{Batch, Datastore, StoreError};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -101,7 +104,12 @@ impl Feed {
             store.write(batch)?;
         }
         if log.is_none() {
-            return Ok(self.append_to(Log { id: entropy.next_u64(), ..Log::default() }, &[], Batch::new())?);
+            let mut batch = Batch::new();
+            // After the loss of the datastore or a cleanup, the daemon has content of pins that this trash has never seen.
+            if UNTRACED.get(&*self.store)? == Some(true) || former::since(&*self.store)?.is_some() {
+                note_gap(&*self.store, self.clock.now().wall, &mut batch)?;
+            }
+            return Ok(self.append_to(Log { id: entropy.next_u64(), ..Log::default() }, &[], batch)?);
         }
         self.log.send_replace(log);
         Ok(())
@@ -177,7 +185,13 @@ impl Feed {
         let of_users = taken.entries.iter().filter(|entry| entry.owner.user_name().is_some());
         self.ledger.count(of_users.filter_map(|entry| Some((entry.cid?, Size::default()))))?;
         let mut batch = Batch::new();
-        if !self.trash_retention().is_zero() {
+        let has_trash = !self.trash_retention().is_zero();
+        let is_unrecorded =
+            |entry: &Entry| entry.kind == EventKind::PinsetReplaced || !has_trash && !entry.removed.is_empty();
+        if taken.entries.iter().any(is_unrecorded) {
+            note_gap(&*self.store, self.clock.now().wall, &mut batch)?;
+        }
+        if has_trash {
             Trash::load(&*self.store)?.add(&*self.store, &mut taken.entries, self.clock.now().wall, &mut batch)?;
         }
         taken.entries.iter_mut().for_each(|entry| entry.removed.clear());

@@ -11,7 +11,7 @@ use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
-use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests, Timestamp};
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
@@ -66,12 +66,10 @@ impl Feed {
         pages.boxed()
     }
 
-    /// Whether the limits of the trash leave all entries of this age in it.
-    pub(crate) fn has_removals_of_last(&self, age: Duration) -> Result<bool, ClusterError> {
-        let store = &*self.store;
-        let bytes_max = self.config.get().trash_bytes;
-        Ok(self.trash_retention() >= age
-            && !blocking(|| Trash::load(store)?.is_too_small(store, self.clock.now().wall, age, bytes_max))?)
+    /// Whether the trash has every removal from this time on.
+    pub(crate) async fn has_removals_since(&self, since: Timestamp) -> Result<bool, ClusterError> {
+        self.catch_up().await?;
+        Ok(blocking(|| trash::last_gap(&*self.store))? < Some(since))
     }
 
     /// The entries of these CIDs.

@@ -600,9 +600,11 @@ fn a_collection_keeps_what_was_removed_while_a_pin_arrives_whose_root_a_member_h
     cluster.run(120);
     assert_eq!(kept(&cluster), Ok(vec![file]), "or its holder is down");
 
-    let no_trash = [("trash_retention".to_owned(), "0s".into())].into();
-    cluster.ask(0, |c| async move { c.change_settings(no_trash).await }).expect("changed");
-    assert!(kept(&cluster).is_err_and(|error| error.to_string().contains("has no copy yet")));
+    for retention in ["0s", "168h"] {
+        let change = [("trash_retention".to_owned(), retention.into())].into();
+        cluster.ask(0, |c| async move { c.change_settings(change).await }).expect("changed");
+        assert!(kept(&cluster).is_err_and(|error| error.to_string().contains("has no copy yet")), "{retention}");
+    }
 
     cluster.peers[1].daemon.set_down(false);
     cluster.change(1, super::peer::Peer::start);
