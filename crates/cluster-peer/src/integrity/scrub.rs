@@ -276,12 +276,13 @@ impl Integrity {
     /// with a check.
     pub(super) async fn pin_with_copy(&self, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
         let (Some(pin), row) = self.own_pin_and_row(*cid).await? else { return Ok(None) };
+        let has_counted = row.as_ref().is_some_and(|row| row.size.is_some() && !row.is_damaged());
+        let is_held = async || self.connector.pin_ls_cid(&pin).await.map(|held| held.satisfies(pin.max_depth));
         let has_copy = match row.map(|row| row.status) {
             Some(TrackerStatus::PINNED) => true,
-            // A pin is also queued after each of its changes.
-            Some(TrackerStatus::PIN_QUEUED) | None => {
-                self.connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth))
-            }
+            // A pin is also queued after each of its changes, and that attempt can fail. It counts again without a check.
+            _ if has_counted => is_held().await.unwrap_or(true),
+            Some(TrackerStatus::PIN_QUEUED) | None => is_held().await.unwrap_or(false),
             Some(_) => false,
         };
         Ok(has_copy.then_some(pin))

@@ -363,3 +363,22 @@ async fn a_change_of_options_reads_a_copy_again_only_if_the_daemon_has_lost_its_
         }
     }
 }
+
+#[tokio::test]
+async fn the_search_for_damage_reads_a_copy_whose_change_of_options_has_failed() {
+    let (world, _) = holding(0).await;
+    let (_, tasks) = world.start(on_disk).await;
+    for name in ["new", "renamed"] {
+        world.consensus.log_pin(pin(0, name)).await.expect("pinned");
+        pass(&world, 1).await;
+        world.daemon.world().unpinnable.insert(cid(0), "busy".into());
+    }
+    tasks.stop().await;
+    world.daemon.corrupt(cid(0));
+    cluster_peer::known_damage::note_forgotten(&*world.store).expect("noted");
+
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 60).await;
+
+    assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+}
