@@ -5,9 +5,11 @@ use super::MainCluster;
 use crate::usage::known;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
+use cluster_core::feed::trash;
 use cluster_types::account::Fact;
 use cluster_types::copies::{CopyState, Counting, Reason};
-use cluster_types::{Pin, PinType, Timestamp};
+use cluster_types::trash::TrashQuery;
+use cluster_types::{Cid, Pin, PinType, Timestamp};
 use futures::TryStreamExt;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -43,8 +45,9 @@ impl MainCluster {
             return Ok(None);
         }
         let now = self.parts.clock.now().wall;
-        let is_new = |pin: &Pin| now.saturating_since(pin.timestamp) < NEW_FOR;
-        let can_lack_copies = |pin: &Pin| is_new(pin) || known::was_complete(&*self.state, pin) != Ok(true);
+        // A restored pin keeps its time and its size, and an imported one its time.
+        let is_new = |pin: &Pin| now.saturating_since(pin.timestamp) < NEW_FOR || self.can_be_restored(pin.cid);
+        let can_lack_copies = |pin: &Pin| is_new(pin) || !matches!(known::record(&*self.state, pin), Ok(Some(_)));
         let mut oldest = None::<Pin>;
         let mut asked = 0;
         let mut pages = Arc::clone(&self.state).list();
@@ -52,12 +55,13 @@ impl MainCluster {
             let is_older = |pin: &Pin| oldest.as_ref().is_none_or(|oldest| pin.timestamp < oldest.timestamp);
             blocking(|| pins.retain(|pin| pin.kind == PinType::Data && is_older(pin) && can_lack_copies(pin)));
             let tally = self.details_from_holders(&pins).await?;
-            pins.retain(|pin| {
+            let is_arriving = |pin: &Pin| {
                 let copies = tally.of(&pin.cid);
                 let is_any_silent = copies.len() < pin.allocations.len().max(1);
                 tally.count(&pin.cid, Counting::Readable) == 0
                     && (is_any_silent || copies.iter().any(|copy| can_arrive(copy.state, is_new(pin))))
-            });
+            };
+            blocking(|| pins.retain(is_arriving));
             pins.sort_by_key(|pin| pin.timestamp);
             for pin in pins {
                 asked += 1;
@@ -68,6 +72,12 @@ impl MainCluster {
             }
         }
         Ok(oldest)
+    }
+
+    fn can_be_restored(&self, cid: Cid) -> bool {
+        let mut query = TrashQuery::default();
+        query.cid = Some(cid);
+        !trash::all(&*self.parts.store, query).is_ok_and(|entries| entries.is_empty())
     }
 
     /// Only a clear answer shows that a peer lacks it.
