@@ -1,7 +1,7 @@
 //! Checks a new copy before it counts, at a daemon that pins stored blocks without hashing them. Other peers can collect good
 //! blocks as soon as it counts.
 //!
-//! The daemon has the pin before the check ends. A row without a size says that the check is due. If the row has one from an
+//! The daemon has the pin before the check ends. A row that has never counted says that the check is due. If the row is that of an
 //! earlier copy, or is only in memory, a [note](crate::known_damage) says so.
 
 use super::damage::describe;
@@ -10,6 +10,8 @@ use crate::known_damage::unchecked;
 use cluster_component::component::{Pace, ProgressSink};
 use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_component::tasks::blocking;
+use cluster_core::tracker::machine::Event;
+use cluster_core::tracker::row::Row;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, Pin, PinProgress};
 use futures::FutureExt;
@@ -21,21 +23,19 @@ pub(crate) struct DueCheck {
     is_noted: bool,
 }
 
+/// Whether the copy of this row has been whole.
+pub(crate) fn has_counted(row: &Row) -> bool {
+    row.size.is_some() || row.checked.is_some()
+}
+
 impl Integrity {
-    /// Call this before the daemon pins. `counted` is the size in the row. A change of options makes no new copy.
-    pub(crate) async fn plan_check(
-        &self,
-        pin: &Pin,
-        counted: Option<PinProgress>,
-    ) -> Result<Option<DueCheck>, ClusterError> {
-        if counted.is_none() && self.is_index_durable {
+    /// Call this before the daemon pins. A change of options makes no new copy.
+    pub(crate) async fn plan_check(&self, pin: &Pin, has_counted: bool) -> Result<Option<DueCheck>, ClusterError> {
+        if !has_counted && self.is_index_durable {
             return Ok(Some(DueCheck { is_noted: false }));
         }
         let key = unchecked(&pin.cid);
-        // A size of one block can be that of a direct pin.
-        if counted.is_some_and(|size| size.blocks > 1 || pin.cid.codec() == dag::RAW)
-            && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth)
-        {
+        if has_counted && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
             let note = self.with_store(move |store| store.get(Table::Peer, &key)).await?;
             return Ok(note.map(|_| DueCheck { is_noted: true }));
         }
@@ -45,13 +45,8 @@ impl Integrity {
         Ok(Some(DueCheck { is_noted: true }))
     }
 
-    /// Returns what was read. Damage makes the next attempt a repair.
-    pub(crate) async fn check_new(
-        &self,
-        pin: &Pin,
-        due: DueCheck,
-        sink: ProgressSink,
-    ) -> Result<Option<PinProgress>, ClusterError> {
+    /// Damage makes the next attempt a repair.
+    pub(crate) async fn check_new(&self, pin: &Pin, due: DueCheck, sink: ProgressSink) -> Result<(), ClusterError> {
         let verified = match self.connector.verify(pin, Some(as_progress(sink))).await {
             Err(_) if self.connector.hides_blocks().await => {
                 // All copies are checked as soon as the daemon allows it.
@@ -67,7 +62,11 @@ impl Integrity {
         if due.is_noted {
             self.forget_due_check(pin.cid).await?;
         }
-        Ok(verified.map(|verified| PinProgress { blocks: verified.blocks, bytes: verified.bytes }))
+        // The check of a direct pin must not stand for that of a later recursive one.
+        if verified.is_some() && pin.max_depth != 0 {
+            blocking(|| self.index()?.take(vec![Event::Checked(pin.cid)]))?;
+        }
+        Ok(())
     }
 
     /// Call this also when a copy was repaired or given up.

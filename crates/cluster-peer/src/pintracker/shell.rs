@@ -15,7 +15,7 @@ use super::progress::Progresses;
 use super::rows::Rows;
 use super::share::OwnShare;
 use crate::census::AskPeer;
-use crate::integrity::{Integrity, NOTICED};
+use crate::integrity::{Integrity, NOTICED, has_counted};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
@@ -374,7 +374,7 @@ impl TrackerShell {
         }
         let mut due_check = None;
         if !is_repair && self.parts.connector.pins_unhashed() {
-            let counted = read(&self.driven().rows, cid).map_err(failure)?.and_then(|row| row.size);
+            let counted = read(&self.driven().rows, cid).map_err(failure)?.as_ref().is_some_and(has_counted);
             due_check = self.integrity.plan_check(&pin, counted).await.map_err(failure)?;
         }
         let trace = || TraceId::of_pin(&pin);
@@ -400,9 +400,9 @@ impl TrackerShell {
         }
         let Some(due) = due_check else { return Ok(reached) };
         let (followed, sink) = Progresses::follow(&self.progress, *cid);
-        let read = self.integrity.check_new(&pin, due, sink).await.map_err(failure)?;
+        self.integrity.check_new(&pin, due, sink).await.map_err(failure)?;
         followed.complete();
-        Ok(reached.filter(|reached| reached.bytes > 0).or(read))
+        Ok(reached)
     }
 
     async fn fetch(&self, pin: &Pin, sink: ProgressSink) -> Result<(), ConnectorError> {
