@@ -29,8 +29,8 @@ impl MainCluster {
         let since = Timestamp::from_unix(timestamp.unix_secs() - NEW_FOR.as_secs().cast_signed(), 0);
         if !self.feed.has_removals_since(since).await? {
             return Err(ClusterError::Invalid(format!(
-                "{cid} has no copy yet, and can need blocks of removed pins that the trash does not name: wait until it is \
-                 pinned, or unpin it"
+                "{cid} has no copy yet at a peer that answers, and can need blocks of removed pins that the trash does not name: wait until it is \
+                 pinned, and start its holders if they are down. Unpin it only if it will never arrive"
             )));
         }
         tracing::info!(%cid, "the content of recently removed pins stays, because a pin that has no copy yet can need it");
@@ -44,10 +44,9 @@ impl MainCluster {
         if self.all_members().await?.len() <= 1 {
             return Ok(None);
         }
-        let now = self.parts.clock.now().wall;
-        // A restored pin keeps its time and its size, and an imported one its time.
-        let is_new = |pin: &Pin| now.saturating_since(pin.timestamp) < NEW_FOR || self.can_be_restored(pin.cid);
-        let can_lack_copies = |pin: &Pin| is_new(pin) || !matches!(known::record(&*self.state, pin), Ok(Some(_)));
+        let is_new = |pin: &Pin| self.has_new_request(pin.cid).unwrap_or(true);
+        // An imported pin keeps its time, but has no size before a peer has it.
+        let can_lack_copies = |pin: &Pin| is_new(pin) || !matches!(known::size(&*self.state, pin), Ok(Some(_)));
         let mut oldest = None::<Pin>;
         let mut asked = 0;
         let mut pages = Arc::clone(&self.state).list();
@@ -74,10 +73,14 @@ impl MainCluster {
         Ok(oldest)
     }
 
-    fn can_be_restored(&self, cid: Cid) -> bool {
+    /// A restored request keeps its time, and its entry in the trash.
+    fn has_new_request(&self, cid: Cid) -> Result<bool, ClusterError> {
+        let now = self.parts.clock.now().wall;
+        let requests = self.state.requests(&cid)?.by_owner;
         let mut query = TrashQuery::default();
         query.cid = Some(cid);
-        !trash::all(&*self.parts.store, query).is_ok_and(|entries| entries.is_empty())
+        Ok(requests.values().any(|request| now.saturating_since(request.timestamp) < NEW_FOR)
+            || trash::all(&*self.parts.store, query)?.iter().any(|removed| requests.contains_key(&removed.owner)))
     }
 
     /// Only a clear answer shows that a peer lacks it.
