@@ -9,7 +9,7 @@ use cluster_core::feed::trash;
 use cluster_types::account::Fact;
 use cluster_types::copies::{CopyState, Counting, Reason};
 use cluster_types::trash::TrashQuery;
-use cluster_types::{Cid, Pin, PinType, Timestamp};
+use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp};
 use futures::TryStreamExt;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -19,6 +19,10 @@ use std::time::Duration;
 /// its last change. The same as the usual `unpin_grace`, so that automatic collections free no less.
 const NEW_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Why a peer cannot leave yet.
+pub(super) const ARRIVING: &str =
+    "they have no copy yet, and can need blocks of removed pins at this peer: wait for them, or unpin them";
+
 /// For how many roots the members are asked. Further ones count as stored.
 const ASKED_MAX: usize = 256;
 
@@ -26,7 +30,7 @@ impl MainCluster {
     /// Since when the removed pins must stay, if a pin is arriving. Fails if the trash can lack some of them.
     pub(super) async fn removals_needed_since(&self) -> Result<Option<Timestamp>, ClusterError> {
         let Some(Pin { cid, timestamp, .. }) = self.oldest_arriving_pin().await? else { return Ok(None) };
-        let since = Timestamp::from_unix(timestamp.unix_secs() - NEW_FOR.as_secs().cast_signed(), 0);
+        let since = needed_since(timestamp);
         if !self.feed.has_removals_since(since).await? {
             return Err(ClusterError::Invalid(format!(
                 "{cid} has no copy yet at a peer that answers, and can need blocks of removed pins that the trash does not name: wait until it is \
@@ -35,6 +39,26 @@ impl MainCluster {
         }
         tracing::info!(%cid, "the content of recently removed pins stays, because a pin that has no copy yet can need it");
         Ok(Some(since))
+    }
+
+    /// An arriving pin, if a peer can have the content of a pin in the trash that it can need.
+    pub(super) async fn arriving_from(&self, peer: PeerId) -> Result<Option<Cid>, ClusterError> {
+        if self.config.follower_mode || !self.feed.is_open() {
+            return Ok(None);
+        }
+        let Some(pin) = self.oldest_arriving_pin().await? else { return Ok(None) };
+        let since = needed_since(pin.timestamp);
+        let mut pages =
+            Arc::clone(&self.feed).removed_cids(move |it| it.pin.kind == PinType::Shard || it.removed_at >= since);
+        while let Some(mut removed) = pages.try_next().await? {
+            blocking(|| removed.retain(|cid| self.state.contains(cid) != Ok(true)));
+            for cid in removed {
+                if self.ask_for(peer, Fact::Block(cid)).await != Some(false) {
+                    return Ok(Some(pin.cid));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// The oldest pin that has no copy, that a holder can still get, and whose root a member can have. So neither a mistyped CID nor
@@ -90,6 +114,10 @@ impl MainCluster {
         let answers = join_all(peers.into_iter().map(|peer| self.ask_for(peer, Fact::Block(pin.cid)))).await;
         Ok(answers.iter().any(|has| *has != Some(false)))
     }
+}
+
+fn needed_since(pinned_at: Timestamp) -> Timestamp {
+    Timestamp::from_unix(pinned_at.unix_secs() - NEW_FOR.as_secs().cast_signed(), 0)
 }
 
 fn can_arrive(state: CopyState, is_new: bool) -> bool {

@@ -48,7 +48,7 @@ impl MainCluster {
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
         if self.health.is_reference(peer).await?
-            && let Some(pin) = self.depending_on_unpinned().await?.first()
+            && let Some(pin) = self.depending_on_reference(peer).await?.first()
         {
             let text = format!(
                 "nothing was collected, because a Go peer would remove what it has of {pin}, or of a version that this \

@@ -83,6 +83,12 @@ impl MainCluster {
         Ok(found)
     }
 
+    /// The same, or else a pin that is arriving from this peer of the reference.
+    pub(super) async fn depending_on_reference(&self, peer: PeerId) -> Result<BTreeSet<Cid>, ClusterError> {
+        let found = self.depending_on_unpinned().await?;
+        Ok(if found.is_empty() { self.arriving_from(peer).await?.into_iter().collect() } else { found })
+    }
+
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
     /// the versions that they replace. Also the uploads that their holders have not confirmed, the shards that have lost
     /// their pins, and the copies of a pinset that is not back. This reads the whole pinset.
@@ -119,6 +125,11 @@ impl MainCluster {
         if waiting.is_empty() {
             self.find_orphans().await?.into_iter().for_each(|it| count_waiting(&mut waiting, REASON, it.needed_by));
             self.unconfirmed_uploads().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UPLOADED, cid));
+        }
+        if waiting.is_empty()
+            && let Some(cid) = self.arriving_from(self.parts.rpc.me()).await?
+        {
+            count_waiting(&mut waiting, super::arriving::ARRIVING, cid);
         }
         Ok(waiting)
     }

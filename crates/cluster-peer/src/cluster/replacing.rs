@@ -129,7 +129,7 @@ impl MainCluster {
         // It unpins the shards that a removed root shares with others, and does not say that it still has their blocks. This
         // comes first, since they can be pinned at it again.
         self.parts_without_copy().await?.into_iter().for_each(|part| count_waiting(&mut waiting, LACKING, part));
-        self.depending_on_unpinned().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UNPINNED, cid));
+        self.depending_on_reference(peer).await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UNPINNED, cid));
         let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
             let extended = self.planner.duplicate(replaced, page?, &mut waiting).await?;
