@@ -32,6 +32,7 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::explain::Announcement;
+use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::Purged;
 use cluster_types::store::Datastore;
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
@@ -463,6 +464,24 @@ impl IpfsConnector for Embedded {
         let root = pin.cid;
         self.node.blocking(move |node| node.keep_upload(&root)).await?;
         self.check_stored(pin).await
+    }
+
+    async fn stored_links(&self, cid: &Cid, reads_leaves: bool) -> StoredLinks {
+        let cid = **cid;
+        let read = move |node: &Node| {
+            let present = node.store.look_up(&cid)?;
+            if !reads_leaves && present.as_ref().is_some_and(|present| present.leaf) {
+                return Ok(StoredLinks::Stored(Vec::new()));
+            }
+            Ok::<_, BlockError>(match node.store.get(&cid)? {
+                Some(data) => {
+                    StoredLinks::Stored(dag::links::links_of(&cid, &data).into_iter().flatten().map(Cid).collect())
+                }
+                None if present.is_some() || node.store.lost_disk().is_some() => StoredLinks::Unknown,
+                None => StoredLinks::Absent,
+            })
+        };
+        self.node.blocking(read).await.unwrap_or(StoredLinks::Unknown)
     }
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {

@@ -11,6 +11,7 @@ use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_types::explain::Announcement;
+use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::Purged;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
@@ -132,6 +133,10 @@ impl IpfsConnector for Metered {
 
     async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.inner.block_get_stored(cid).await
+    }
+
+    async fn stored_links(&self, cid: &Cid, reads_leaves: bool) -> StoredLinks {
+        self.inner.stored_links(cid, reads_leaves).await
     }
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {

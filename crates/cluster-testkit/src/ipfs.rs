@@ -10,6 +10,7 @@ use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::{PAGE_MAX, PageStream};
+use cluster_types::integrity::StoredLinks;
 use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, PinProgress, RepoGcKey, RepoStat,
 };
@@ -439,6 +440,13 @@ impl IpfsConnector for FakeConnector {
             world.pins.insert(pin.cid, IpfsPinStatus::Recursive);
         }
         Ok(())
+    }
+
+    async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {
+        let Ok(world) = self.called(format!("stored_links {cid}")) else { return StoredLinks::Unknown };
+        let links =
+            |data| StoredLinks::Stored(dag::links::links_of(cid, data).into_iter().flatten().map(Cid).collect());
+        world.blocks.get(cid).map_or(StoredLinks::Absent, links)
     }
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {

@@ -16,6 +16,26 @@ pub const KEPT: &str = "kept for now";
 /// to others.
 pub const KEPT_DAMAGED: &str = "kept for now, although it is damaged";
 
+/// Asks a peer for the links of those of some blocks that it stores.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinksRequest {
+    /// The blocks. Each gets an answer, in this order.
+    pub cids: Vec<Cid>,
+    /// Whether a block must be read although it is known to have no links.
+    pub reads_leaves: bool,
+}
+
+/// What a peer has of a block.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoredLinks {
+    /// The block, which has these links. One whose links cannot be parsed has none.
+    Stored(Vec<Cid>),
+    /// Nothing.
+    Absent,
+    /// It can have the block, and cannot read it.
+    Unknown,
+}
+
 /// Asks a peer to check its copies, because another copy is about to be given up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmRequest {

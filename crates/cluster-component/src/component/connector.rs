@@ -8,6 +8,7 @@ use crate::ports::Block;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::explain::Announcement;
+use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::Purged;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
@@ -159,6 +160,12 @@ pub trait IpfsConnector: Component {
     /// When the daemon cannot be asked.
     async fn has_block(&self, _cid: &Cid) -> Result<bool, ConnectorError> {
         Ok(false)
+    }
+
+    /// The links of a stored block. Nothing is fetched. `reads_leaves`: a block is read although it
+    /// is known to have no links. The default knows only which blocks are absent.
+    async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {
+        if self.has_block(cid).await == Ok(false) { StoredLinks::Absent } else { StoredLinks::Unknown }
     }
 
     /// Until the lease is dropped, garbage collection spares blocks that are stored from now on. Daemons that collect

@@ -1,10 +1,11 @@
-//! Reads blocks for a peer that makes a backup.
+//! Reads blocks for a peer that makes a backup, or collects garbage.
 
 use crate::PageStream;
 use crate::component::IpfsConnector;
 use crate::errors::ConnectorError;
 use crate::ports::Block;
 use cluster_types::Cid;
+use cluster_types::integrity::{LinksRequest, StoredLinks};
 use futures::future::ready;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -34,4 +35,17 @@ pub(super) fn blocks(connector: Arc<dyn IpfsConnector>, cids: Vec<Cid>) -> PageS
         failure.map(|error| (Err(error), (pages, None)))
     });
     errors_last.boxed()
+}
+
+/// Returns an answer for each block, in their order.
+pub(super) fn links(
+    connector: Arc<dyn IpfsConnector>,
+    request: LinksRequest,
+) -> PageStream<StoredLinks, ConnectorError> {
+    let LinksRequest { cids, reads_leaves } = request;
+    let read = move |cid: Cid| {
+        let connector = Arc::clone(&connector);
+        async move { connector.stored_links(&cid, reads_leaves).await }
+    };
+    stream::iter(cids).map(read).buffered(AT_ONCE).ready_chunks(AT_ONCE).map(Ok).boxed()
 }

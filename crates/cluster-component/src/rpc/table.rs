@@ -32,7 +32,9 @@ use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
-use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
+use cluster_types::integrity::{
+    ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, LinksRequest, ScrubProgress, StoredLinks,
+};
 use cluster_types::job::{Job, JobsReport};
 use cluster_types::pin_change::PinChange;
 use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
@@ -526,6 +528,8 @@ rpc_table! {
         Closed unary CheckPath (String) -> () = for _pins |c, path| c.connector.check_path(&path);
         /// Those of these blocks that are stored at this peer. The reference does not have it.
         Trusted stream StoredBlocks (Vec<CidOf>) -> Block = |c, cids| stored::blocks(Arc::clone(&c.connector), cids);
+        /// The links of blocks that are stored at this peer. The reference does not have it.
+        Trusted stream Links (LinksRequest) -> StoredLinks = |c, request| stored::links(Arc::clone(&c.connector), request);
         /// The connector's own reader of pinned files. The caller must check whose pin it reads.
         Closed unary Content (()) -> Option<Arc<dyn ContentOf>> = for _pins |c, ()| value(c.connector.pinned_content());
         /// One block.

@@ -99,6 +99,7 @@ fn method_policies_match_the_reference() {
         "Accounts.RemovedRequests",
         "Backups.Health",
         "IPFSConnector.StoredBlocks",
+        "IPFSConnector.Links",
         "Cluster.RequestDigests",
         "Cluster.HasKeptPinset",
         "Cluster.OwnProblems",

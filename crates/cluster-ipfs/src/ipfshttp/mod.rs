@@ -35,6 +35,7 @@ use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::Purged;
 use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
@@ -50,6 +51,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch::Sender;
 use tokio::sync::{Mutex, RwLock};
+use verify::Stored;
 
 /// The characters that are not escaped in a query. As Go's `url.QueryEscape`.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -438,6 +440,16 @@ impl IpfsConnector for IpfsHttp {
 
     async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
         self.purge_below(&roots).await
+    }
+
+    async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {
+        match self.stored(*cid).await {
+            Ok(Stored::Good(data) | Stored::Unchecked(data)) => {
+                StoredLinks::Stored(dag::links::links_of(cid, &data).into_iter().flatten().map(Cid).collect())
+            }
+            Ok(Stored::Missing) => StoredLinks::Absent,
+            Ok(_) | Err(_) => StoredLinks::Unknown,
+        }
     }
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {

@@ -8,7 +8,7 @@ use crate::admission::Standing;
 use crate::backup::BackupHealth;
 use crate::copies::PinVersion;
 use crate::explain::Announcement;
-use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
+use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, LinksRequest, ScrubProgress, StoredLinks};
 use crate::job::JobsReport;
 use crate::metric::nanos;
 use crate::problem::Problem;
@@ -168,6 +168,8 @@ as_json! {
     ConfirmRequest, "confirmation request";
     Confirmation, "confirmation";
     CopyCheck, "check of a copy";
+    LinksRequest, "request for links";
+    StoredLinks, "links of a block";
     LastCheck, "time of a check";
     ScrubProgress, "scrub progress";
     DrainRequest, "drain request";
