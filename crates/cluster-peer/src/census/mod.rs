@@ -1,7 +1,8 @@
 //! Asks peers whether they run, and what they have of some pins. The states and their count are in
-//! `cluster_types::copies`, and the calls in `asking` and `versions`.
+//! `cluster_types::copies`, and the calls in `asking` and `versions`. `links` asks about single blocks.
 
 mod asking;
+pub(crate) mod links;
 mod versions;
 
 use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};
@@ -156,6 +157,15 @@ impl Census {
     pub(crate) async fn quick_survey(&self, peers: &mut BTreeSet<PeerId>, cids: &[Cid]) -> Tally {
         peers.retain(|peer| !self.rpc.is_silent(peer));
         self.survey(peers, cids).await
+    }
+
+    /// Those of these pins of which none of these peers reports a copy.
+    pub(crate) async fn without_copy(&self, mut peers: BTreeSet<PeerId>, mut cids: Vec<Cid>) -> Vec<Cid> {
+        peers.retain(|peer| !self.rpc.is_silent(peer));
+        // A follower that does not trust this peer gives no details.
+        let survey = self.take(Question::Status, all_of(&peers, &cids)).await;
+        cids.retain(|cid| survey.count(cid, Counting::Readable) == 0);
+        cids
     }
 
     /// Whether a peer answers a call. Refusing the call counts as an answer.

@@ -89,12 +89,6 @@ impl MainCluster {
             tracing::warn!(%error, "the content from before `state cleanup` or `state import` stays");
             return Ok(());
         }
-        if !self.config.follower_mode
-            && let Some(pin) = self.oldest_arriving_pin().await?
-        {
-            tracing::warn!(cid = %pin.cid, "the content from before `state cleanup` or `state import` stays until this pin has a copy");
-            return Ok(());
-        }
         // An import brings no records.
         if !self.config.follower_mode {
             let now = self.parts.clock.now().wall;

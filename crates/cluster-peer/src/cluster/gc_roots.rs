@@ -1,7 +1,8 @@
 //! What a garbage collection must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
-use crate::census::{Asked, Question, Tally};
+use crate::census::links::SharedWalk;
+use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use crate::pintracker::Held;
 use cluster_component::PageStream;
@@ -15,21 +16,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 
-const TRASH_KEPT: &str = "the content of the trash stays, because a member that does not answer can have restored or \
-                          renewed a pin: start it, or remove it with `ipfs-cluster-ctl peers rm`";
+const BEHIND: &str = "a member that does not answer can have restored or renewed a pin: start it, or remove it with \
+                      `ipfs-cluster-ctl peers rm`";
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
 
 impl MainCluster {
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
-    /// not confirm their copies, the pinset from before a cleanup, and uploads whose pins can be on their way. A CID can come
-    /// twice.
+    /// not confirm their copies, the pinset from before a cleanup, uploads whose pins can be on their way, and
+    /// the blocks of pins that have no copy. A CID can come twice.
     pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_while(Self::lacks_pinset).await?;
             // First, because the other lists must have the changes that this brings.
-            let restorable = self.restorable().await?;
+            let is_behind = self.has_trash() && !self.has_acknowledged_changes().await;
+            let removed = Arc::clone(&self).needed_without_pin(self.walk_scattered().await?, is_behind);
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
             let lacking = lacking
@@ -47,32 +49,45 @@ impl MainCluster {
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
             // Uploads come first: by the time that one has lost its row, its pin is here.
-            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed).chain(restorable);
+            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed).chain(removed);
             Ok::<_, ClusterError>(lists.chain(stream::once(end)))
         };
         stream::once(lists).try_flatten().boxed()
     }
 
-    /// The trash, unless this peer has all changes that were acknowledged. One of them can restore or renew a pin. A
-    /// purge keeps it in any case. Otherwise the entries whose blocks a pin can still be fetching.
-    async fn restorable(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
-        if self.config.follower_mode || !self.feed.is_open() {
-            return Ok(stream::empty().boxed());
-        }
+    pub(super) fn has_trash(&self) -> bool {
+        !self.config.follower_mode && self.feed.is_open()
+    }
+
+    /// The blocks of a walk to which no stored block leads, and then the trash if more can be needed. `is_behind`: this peer can
+    /// lack changes that were acknowledged.
+    fn needed_without_pin(self: Arc<Self>, walk: SharedWalk, is_behind: bool) -> PageStream<Cid, ClusterError> {
+        let lists = stream::try_unfold(Some((self, walk)), move |state| async move {
+            let Some((this, mut walk)) = state else { return Ok::<_, ClusterError>(None) };
+            if let Some(blocks) = walk.next().await? {
+                let roots = blocks.iter().filter(|block| block.lacks_parent).map(|block| block.cid).collect();
+                return Ok(Some((stream::iter([Ok(roots)]).boxed(), Some((this, walk)))));
+            }
+            let doubt = if is_behind { Some(BEHIND.into()) } else { walk.unexplored().map(unexplored) };
+            Ok(Some((this.trash_to_keep(doubt).await?, None)))
+        });
+        lists.try_flatten().boxed()
+    }
+
+    /// The trash, if there is a doubt about what is needed. A purge keeps it in any case.
+    async fn trash_to_keep(&self, doubt: Option<String>) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
         let is_purging = self.purging.try_lock().is_err();
-        let is_behind = !self.has_acknowledged_changes().await;
-        if is_behind {
-            tracing::warn!("{TRASH_KEPT}");
-        }
-        let arriving = self.removals_needed_since().await?;
-        if !is_behind && !is_purging && arriving.is_none() {
+        if !self.has_trash() || doubt.is_none() && !is_purging {
             return Ok(stream::empty().boxed());
         }
-        Ok(Arc::clone(&self.feed).removed_cids(move |removed| match removed.pin.kind {
-            // The entry of a shard does not name its root. In a purge, those of other content stay by their lists.
-            PinType::Shard => !is_purging || arriving.is_some(),
-            _ => is_behind || is_purging || arriving.is_some_and(|since| removed.removed_at >= since),
-        }))
+        if let Some(doubt) = &doubt {
+            if !self.feed.has_recent_removals().await? {
+                return Err(ClusterError::Invalid(format!("the trash lacks removals of the last day, and {doubt}")));
+            }
+            tracing::warn!("the content of the trash stays, because {doubt}");
+        }
+        // The entry of a shard does not name its root. In a purge, those of other content stay by their lists.
+        Ok(Arc::clone(&self.feed).removed_cids(!is_purging))
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.
@@ -126,24 +141,26 @@ impl MainCluster {
 
     /// Those of these pins that have too few holders, or one that does not say that it has all of the content.
     pub(super) async fn unconfirmed(&self, pins: &[Pin]) -> Result<BTreeSet<Cid>, ClusterError> {
-        let tally = self.details_from_holders(pins).await?;
-        let is_unconfirmed =
-            |pin: &&Pin| Placement::of(pin).is_some_and(|at| !is_settled(&at, tally.of(&pin.cid), self.parts.rpc.me()));
-        Ok(pins.iter().filter(is_unconfirmed).map(|pin| pin.cid).collect())
-    }
-
-    pub(super) async fn details_from_holders(&self, pins: &[Pin]) -> Result<Tally, ClusterError> {
         let placed: BTreeMap<Cid, Placement> =
             pins.iter().filter_map(|pin| Some((pin.cid, Placement::of(pin)?))).collect();
         if placed.is_empty() {
-            return Ok(Tally::default());
+            return Ok(BTreeSet::new());
         }
+        let me = self.parts.rpc.me();
         let facts = self.roster.facts_of_present().await?;
         let mut asked = Asked::new();
         for (cid, at) in &placed {
             facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer));
-        Ok(self.census.take(Question::Details, asked).await)
+        let tally = self.census.take(Question::Details, asked).await;
+        Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }
+}
+
+fn unexplored(pin: Cid) -> String {
+    format!(
+        "{pin} has no copy, and a member cannot say which blocks it needs: wait until it is pinned, and start the members \
+         that are down. Unpin it only if it will never arrive"
+    )
 }

@@ -13,7 +13,6 @@
 mod accounts;
 mod alerts;
 mod allocation;
-mod arriving;
 mod barrier;
 mod change;
 pub mod config;
@@ -45,6 +44,7 @@ mod readiness;
 mod replacing;
 mod requests;
 mod restore;
+mod scattered;
 mod search;
 mod settings;
 mod sharded;

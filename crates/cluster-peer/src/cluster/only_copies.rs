@@ -2,15 +2,18 @@
 
 use super::MainCluster;
 use super::readiness::LACKS_PINSET;
+use super::scattered::SCATTERED;
 use crate::usage::known;
-use cluster_component::PAGE_MAX;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
+use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::allocate::facts::Facts;
 use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
-use futures::{StreamExt, TryStreamExt};
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -29,36 +32,45 @@ impl MainCluster {
         facts.members.retain(|member, _| others.contains(member));
         let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
         let replacements = self.replacements()?;
-        for other in others.clone() {
-            // A pin without a copy is lacking at all its peers, and is counted at the first of them.
-            let is_counted_here = |pin: &Pin| {
-                Placement::of(pin)
-                    .is_some_and(|at| (can_keep || is_its(&at)) && facts.holders(&at).first() == Some(&other))
+        let mut pages = self.lacking_at_first_holder(&facts).await;
+        while let Some(mut page) = pages.try_next().await? {
+            page.retain(|pin| can_keep || Placement::of(pin).is_some_and(|at| is_its(&at)));
+            let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;
+            page.retain(|pin| survey.count(&pin.cid, Counting::Readable) == 0);
+            let can_be_there = |pin: &&Pin| {
+                !pin.is_remote_to(&peer)
+                    || !self.complete_versions(pin, &replacements).is_empty()
+                    || known::has_never_arrived(&*self.state, pin, survey.of(&pin.cid)) != Ok(true)
             };
-            // A peer does not list the pins that it has not received.
-            let mut pages = match self.health.compare_pinset(other).await {
-                PinsetState::Same => Arc::clone(&self.planner).lacking_at(other),
-                _ => self.planner.wanted_at(other),
-            };
-            while let Some(mut page) = pages.try_next().await? {
-                page.retain(is_counted_here);
-                let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;
-                page.retain(|pin| survey.count(&pin.cid, Counting::Readable) == 0);
-                let can_be_there = |pin: &&Pin| {
-                    !pin.is_remote_to(&peer)
-                        || !self.complete_versions(pin, &replacements).is_empty()
-                        || known::has_never_arrived(&*self.state, pin, survey.of(&pin.cid)) != Ok(true)
-                };
-                count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
-            }
+            count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
         }
         Ok(count)
+    }
+
+    /// The pins that the first of their holders among these members can lack. A pin without a copy is lacking at all of them.
+    pub(super) async fn lacking_at_first_holder(&self, facts: &Facts) -> PageStream<Pin, ClusterError> {
+        let states = join_all(facts.up().map(|peer| self.health.compare_pinset(*peer))).await;
+        let members = Vec::from_iter(facts.up().copied().zip(states));
+        let planner = Arc::clone(&self.planner);
+        let facts = Arc::new(facts.clone());
+        let lacking_at = move |(peer, state)| {
+            // A peer does not list the pins that it has not received.
+            let pages = match state {
+                PinsetState::Same => Arc::clone(&planner).lacking_at(peer),
+                _ => planner.wanted_at(peer),
+            };
+            let facts = Arc::clone(&facts);
+            pages.map_ok(move |mut page| {
+                page.retain(|pin| Placement::of(pin).is_some_and(|at| facts.holders(&at).first() == Some(&peer)));
+                page
+            })
+        };
+        stream::iter(members).flat_map(lacking_at).boxed()
     }
 
     /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster
     /// before, or they replace a version that is unpinned. A peer of the reference neither reports nor keeps such blocks.
     pub(super) async fn depending_on_unpinned(&self) -> Result<BTreeSet<Cid>, ClusterError> {
-        let facts = self.roster.facts_of_present().await?;
         let replacements = self.replacements()?;
         let replaced = BTreeSet::from_iter(replacements.pairs().map(|(_, old)| old));
         let can_depend = |pin: &&Pin| {
@@ -66,27 +78,20 @@ impl MainCluster {
                 || known::was_complete(&*self.state, pin) != Ok(false)
                 || replacements.before(pin).iter().any(|old| self.state.contains(old) != Ok(true))
         };
-        let holders = facts.up().filter(|peer| self.health.matters(peer).unwrap_or(true));
-        let mut lists = Vec::from_iter(holders.map(|peer| Arc::clone(&self.planner).lacking_at(*peer)));
-        lists.push(self.planner.placed(Arc::new(move |at| facts.copies(at) == 0)).err_into().boxed());
+        let mut pages = self.pins_without_copy().await?;
         let mut found = BTreeSet::new();
-        for mut pages in lists {
-            while found.len() < PAGE_MAX
-                && let Some(page) = pages.try_next().await?
-            {
-                // No peer holds the root of sharded content.
-                let held = page.iter().filter(|pin| Placement::of(pin).is_some());
-                let cids = blocking(|| held.filter(can_depend).map(|pin| pin.cid).collect());
-                found.extend(self.without_copy(cids).await?);
-            }
+        while found.len() < PAGE_MAX
+            && let Some(page) = pages.try_next().await?
+        {
+            blocking(|| found.extend(page.iter().filter(can_depend).map(|pin| pin.cid)));
         }
         Ok(found)
     }
 
-    /// The same, or else a pin that is arriving from this peer of the reference.
+    /// The same, or else a pin that can need other blocks of this peer of the reference.
     pub(super) async fn depending_on_reference(&self, peer: PeerId) -> Result<BTreeSet<Cid>, ClusterError> {
         let found = self.depending_on_unpinned().await?;
-        Ok(if found.is_empty() { self.arriving_from(peer).await?.into_iter().collect() } else { found })
+        Ok(if found.is_empty() { self.scattered_at(peer).await?.into_iter().collect() } else { found })
     }
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
@@ -127,9 +132,9 @@ impl MainCluster {
             self.unconfirmed_uploads().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UPLOADED, cid));
         }
         if waiting.is_empty()
-            && let Some(cid) = self.arriving_from(self.parts.rpc.me()).await?
+            && let Some(cid) = self.scattered_at(self.parts.rpc.me()).await?
         {
-            count_waiting(&mut waiting, super::arriving::ARRIVING, cid);
+            count_waiting(&mut waiting, SCATTERED, cid);
         }
         Ok(waiting)
     }

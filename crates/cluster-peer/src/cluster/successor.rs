@@ -3,7 +3,6 @@
 
 use super::MainCluster;
 use super::requests::setting;
-use crate::census::{Question, all_of};
 use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -14,7 +13,6 @@ use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::follow;
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_types::copies::Counting;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,13 +102,8 @@ impl MainCluster {
     }
 
     /// Those of these CIDs of which no peer that answers has a complete copy.
-    pub(super) async fn without_copy(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
-        let mut peers = self.roster.present().await?;
-        peers.retain(|peer| !self.parts.rpc.is_silent(peer));
-        // A follower that does not trust this peer gives no details.
-        let survey = self.census.take(Question::Status, all_of(&peers, &cids)).await;
-        cids.retain(|cid| survey.count(cid, Counting::Readable) == 0);
-        Ok(cids)
+    pub(super) async fn without_copy(&self, cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
+        Ok(self.census.without_copy(self.roster.present().await?, cids).await)
     }
 
     pub(super) fn replacements(&self) -> Result<Replacements, ClusterError> {

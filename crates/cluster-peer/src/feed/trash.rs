@@ -11,7 +11,7 @@ use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
-use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
@@ -50,26 +50,27 @@ impl Feed {
         pages.boxed()
     }
 
-    /// The CIDs of some entries of the trash, which has shards and their lists too. One can come twice.
-    pub(crate) fn removed_cids(
-        self: Arc<Self>,
-        is_wanted: impl Fn(&Removed) -> bool + Copy + Send + 'static,
-    ) -> PageStream<Cid, ClusterError> {
+    /// The CIDs in the trash, with the lists of shards, and if asked the shards. One can come twice.
+    pub(crate) fn removed_cids(self: Arc<Self>, with_shards: bool) -> PageStream<Cid, ClusterError> {
         let pages = stream::try_unfold((self, TrashQuery::default()), move |(this, mut query)| async move {
             if query.before.is_none() {
                 this.catch_up().await?;
             }
             let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
-            let cid = |removed: &Removed| is_wanted(removed).then_some(removed.pin.cid);
+            let cid =
+                |removed: &Removed| (with_shards || removed.pin.kind != PinType::Shard).then_some(removed.pin.cid);
             Ok(page.map(|page| (page.iter().filter_map(cid).collect(), (this, query))))
         });
         pages.boxed()
     }
 
-    /// Whether the trash has every removal from this time on.
-    pub(crate) async fn has_removals_since(&self, since: Timestamp) -> Result<bool, ClusterError> {
+    /// Whether the trash has every removal of the last day. That is the usual `unpin_grace`.
+    pub(crate) async fn has_recent_removals(&self) -> Result<bool, ClusterError> {
+        const DAY_SECS: u64 = 24 * 60 * 60;
         self.catch_up().await?;
-        Ok(blocking(|| trash::last_gap(&*self.store))? < Some(since))
+        let now = self.clock.now().wall;
+        Ok(blocking(|| trash::last_gap(&*self.store))?
+            .is_none_or(|gap| now.saturating_since(gap).as_secs() >= DAY_SECS))
     }
 
     /// The entries of these CIDs.

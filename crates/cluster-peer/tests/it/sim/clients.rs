@@ -5,7 +5,7 @@ use super::peer::Peer;
 use super::uploads::{self, SHARD_SIZES, Uploads};
 use cluster_component::component::{Accounts as _, Adder, Pins, Replacement, Successor};
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::{Block, Clock, sleep};
+use cluster_component::ports::{Clock, sleep};
 use cluster_peer::cluster::MainCluster;
 use cluster_testkit::{Chance, Scheduler};
 use cluster_types::pin_change::PinChange;
@@ -175,9 +175,7 @@ impl Clients {
     /// Checks that the embedded nodes have the bytes of all uploads that are still pinned.
     pub(super) fn check_content(&self, peers: &[Peer]) -> Result<(), String> {
         for (item, calls) in self.record.lock().calls.iter().filter(|(_, calls)| oracle::owes_content(calls)) {
-            let is_stored =
-                |block: &[Block]| peers.iter().any(|peer| peer.node.iter().any(|node| node.has(block) == Some(true)));
-            if !uploads::blocks(*item).chunks(1).all(is_stored) {
+            if !uploads::is_stored(*item, peers) {
                 return Err(format!("the content of CID {item} is lost after {calls:#?}"));
             }
         }

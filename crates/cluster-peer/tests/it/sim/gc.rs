@@ -5,9 +5,7 @@ use super::embedded::file;
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use super::replacements::moving;
-use cluster_component::component::{
-    Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _, SharedSettings as _,
-};
+use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
@@ -574,40 +572,4 @@ fn sim_a_pin_that_has_left_a_peer_can_still_need_the_version_that_it_replaces() 
     cluster.run(120);
     let progress = cluster.ask(1, move |c| async move { c.peer_drain(holder, None).await }).expect("an answer");
     assert_eq!(progress.only_copies, 1);
-}
-
-#[test]
-fn a_collection_keeps_what_was_removed_while_a_pin_arrives_whose_root_a_member_has() {
-    let mut cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), repins: false, ..setup(1, 1) });
-    let kept = |cluster: &Cluster| cluster.ask(0, |c| c.roots().try_concat());
-    cluster.run(30);
-    let file = cluster.pin_at(0, 1, cluster.id(0)).cid;
-    let folder = super::cluster::cid(2);
-    cluster.peers[1].daemon.hold(folder);
-    cluster.pin_at(0, 2, cluster.id(1));
-    cluster.ask(0, move |c| async move { c.unpin(&file).await }).expect("unpinned");
-    cluster.run(120);
-    assert_eq!(kept(&cluster), Ok(vec![]), "the CID can be mistyped");
-
-    cluster.peers[1].daemon.world().blocks.insert(folder, Default::default());
-    cluster.pin_at(0, 2, cluster.id(1));
-    assert_eq!(kept(&cluster), Ok(vec![file]), "also after the pin was repeated");
-    cluster.peers[1].daemon.set_down(true);
-    cluster.peers[1].daemon.let_go(&folder);
-    cluster.run(5);
-    assert_eq!(kept(&cluster), Ok(vec![file]), "or has failed");
-    cluster.crash(1);
-    cluster.run(120);
-    assert_eq!(kept(&cluster), Ok(vec![file]), "or its holder is down");
-
-    for retention in ["0s", "168h"] {
-        let change = [("trash_retention".to_owned(), retention.into())].into();
-        cluster.ask(0, |c| async move { c.change_settings(change).await }).expect("changed");
-        assert!(kept(&cluster).is_err_and(|error| error.to_string().contains("has no copy yet")), "{retention}");
-    }
-
-    cluster.peers[1].daemon.set_down(false);
-    cluster.change(1, super::peer::Peer::start);
-    cluster.run(120);
-    assert_eq!(kept(&cluster), Ok(vec![]));
 }

@@ -2,6 +2,7 @@
 
 use super::clients::copies_of;
 use super::oracle::Copies;
+use super::peer::Peer;
 use bytes::Bytes;
 use cluster_component::component::{Adder, Part, PartKind};
 use cluster_component::errors::ClusterError;
@@ -43,6 +44,13 @@ pub(super) fn blocks(item: u8) -> Vec<Block> {
 
 pub(super) fn root(item: u8) -> Cid {
     blocks(item).last().expect("a root").cid
+}
+
+/// Whether each block of a file is at one of the embedded nodes.
+pub(super) fn is_stored(item: u8, peers: &[Peer]) -> bool {
+    blocks(item)
+        .chunks(1)
+        .all(|block| peers.iter().flat_map(|peer| &peer.node).any(|node| node.has(block) == Some(true)))
 }
 
 impl Uploads {

@@ -58,6 +58,7 @@ pub(super) struct World {
     settings: super::settings::Changes,
     guests: super::invitations::Guests,
     checks: super::jobs::Checks,
+    folders: super::folders::Folders,
     /// An export from some moment, which is imported at the end.
     export: Option<Vec<Requests>>,
     /// What the daemon of the first peer held when that imported. It stays until a garbage collection at which all earlier
@@ -125,6 +126,7 @@ impl World {
             settings: Default::default(),
             guests: Default::default(),
             checks: Default::default(),
+            folders: Default::default(),
             export: None,
             held_at_import: None,
             embeds,
@@ -212,6 +214,10 @@ impl World {
     /// Embedded nodes collect garbage. In the other worlds, the name changes, and clients follow it.
     fn use_content(&mut self) {
         let number = self.chance.place(self.trusted());
+        if self.embeds && self.chance.one_in(3) {
+            let trusted = self.trusted();
+            self.folders.call(&self.scheduler, &self.peers[..trusted], number);
+        }
         match self.chance.below(8) {
             0..4 if self.embeds => (0..self.peers.len()).for_each(|number| self.collect_garbage(number)),
             0 => {
@@ -358,6 +364,7 @@ impl World {
             (0..self.peers.len()).for_each(|number| self.collect_garbage(number));
             self.run_for(HEALING_STEP)?;
             self.clients.check_content(&self.peers).map_err(|what| self.with_history(&what))?;
+            self.folders.check_content(&self.peers).map_err(|what| self.with_history(&what))?;
         }
         Ok(())
     }

@@ -1,0 +1,175 @@
+//! Walks over the content of pins through the blocks of several peers. Only links travel, and nothing is fetched.
+
+use super::{CALL_TIMEOUT, Census};
+use cluster_component::PageStream;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{IPFSConnector, Target};
+use cluster_types::integrity::{LinksRequest, StoredLinks};
+use cluster_types::{Cid, PeerId, Pin};
+use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
+
+/// How many blocks one call asks about.
+const BLOCKS_AT_ONCE: usize = 256;
+
+/// How many links can wait to be followed, or be in the answers about one step. They take about 200 MB.
+const LINKS_MAX: usize = 1 << 20;
+
+/// Some peers that are asked about blocks. One that leaves a call without an answer gets no more.
+pub(crate) struct Stores {
+    census: Census,
+    /// Each with whether it answers.
+    peers: Vec<(PeerId, bool)>,
+    reads_leaves: bool,
+}
+
+impl Stores {
+    pub(crate) fn new(census: &Census, peers: impl IntoIterator<Item = PeerId>) -> Self {
+        let peers = peers.into_iter().map(|peer| (peer, !census.rpc.is_silent(&peer))).collect();
+        Self { census: census.clone(), peers, reads_leaves: false }
+    }
+
+    /// Lets no block count as stored before it was read.
+    pub(crate) fn reading_leaves(self) -> Self {
+        Self { reads_leaves: true, ..self }
+    }
+
+    /// Returns an answer for each block. One is absent only if all peers say so.
+    pub(crate) async fn ask(&mut self, cids: &[Cid]) -> Vec<StoredLinks> {
+        let mut found = vec![StoredLinks::Absent; cids.len()];
+        self.complete(cids, &mut found).await;
+        found
+    }
+
+    /// Asks one peer after the other about the blocks that are not found yet.
+    async fn complete(&mut self, cids: &[Cid], found: &mut [StoredLinks]) {
+        let mut room = LINKS_MAX;
+        for (peer, answers) in &mut self.peers {
+            let open = Vec::from_iter((0..cids.len()).filter(|at| !is_stored(&found[*at])));
+            let mut said = Vec::new();
+            if *answers && !open.is_empty() {
+                let request =
+                    LinksRequest { cids: open.iter().map(|at| cids[*at]).collect(), reads_leaves: self.reads_leaves };
+                said = self.census.links_at(*peer, request, &mut room).await;
+                *answers = said.len() == open.len();
+            }
+            said.resize(open.len(), StoredLinks::Unknown);
+            for (at, links) in open.into_iter().zip(said).filter(|(_, links)| *links != StoredLinks::Absent) {
+                found[at] = links;
+            }
+        }
+    }
+}
+
+pub(crate) fn is_stored(links: &StoredLinks) -> bool {
+    matches!(links, StoredLinks::Stored(_))
+}
+
+impl Census {
+    /// The answers up to the first failure. Links beyond `room` are unknown.
+    async fn links_at(&self, peer: PeerId, request: LinksRequest, room: &mut usize) -> Vec<StoredLinks> {
+        let count = request.cids.len();
+        let mut pages = self.rpc.stream::<IPFSConnector::Links>(Target::Peer(peer), request);
+        let mut said = Vec::new();
+        while said.len() <= count
+            && let Some(Some(Ok(page))) = in_time(&*self.clock, CALL_TIMEOUT, pages.next()).await
+        {
+            said.extend(page.into_iter().map(|answer| match answer {
+                StoredLinks::Stored(links) if links.len() > *room => StoredLinks::Unknown,
+                StoredLinks::Stored(links) => {
+                    *room -= links.len();
+                    StoredLinks::Stored(links)
+                }
+                other => other,
+            }));
+        }
+        said
+    }
+}
+
+/// A block that a pin needs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Needed {
+    pub(crate) cid: Cid,
+    pub(crate) pin: Cid,
+    /// Whether this peer lacks the block that links to it.
+    pub(crate) lacks_parent: bool,
+    /// How many levels below it the pin needs. `None`: all.
+    depth: Option<u32>,
+}
+
+impl Needed {
+    fn root(pin: &Pin) -> Self {
+        Self { cid: pin.cid, pin: pin.cid, lacks_parent: false, depth: u32::try_from(pin.max_depth).ok() }
+    }
+
+    fn is_root(&self) -> bool {
+        self.cid == self.pin
+    }
+}
+
+/// A walk, depth first. It remembers the blocks that have links.
+pub(crate) struct SharedWalk {
+    pins: PageStream<Pin, ClusterError>,
+    own: Stores,
+    others: Stores,
+    waiting: Vec<Needed>,
+    followed: BTreeSet<(Cid, Option<u32>)>,
+    unexplored: Option<Cid>,
+}
+
+impl SharedWalk {
+    pub(crate) fn new(census: &Census, others: BTreeSet<PeerId>, pins: PageStream<Pin, ClusterError>) -> Self {
+        Self {
+            pins: pins.fuse().boxed(),
+            own: Stores::new(census, [census.rpc.me()]),
+            others: Stores::new(census, others),
+            waiting: Vec::new(),
+            followed: BTreeSet::new(),
+            unexplored: None,
+        }
+    }
+
+    /// The next blocks below the roots. They can be none, and one can come twice.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Needed>>, ClusterError> {
+        if self.waiting.is_empty() {
+            let Some(pins) = self.pins.try_next().await? else { return Ok(None) };
+            self.waiting.extend(pins.iter().map(Needed::root));
+        }
+        let mut step = self.waiting.split_off(self.waiting.len().saturating_sub(BLOCKS_AT_ONCE));
+        let can_lead_on = |block: &&Needed| block.is_root() || block.cid.codec() != dag::RAW && block.depth != Some(0);
+        let is_new = |block: &&Needed| !self.followed.contains(&(block.cid, block.depth));
+        let asked = Vec::from_iter(step.iter().filter(can_lead_on).filter(is_new).copied());
+        let cids = Vec::from_iter(asked.iter().map(|block| block.cid));
+        let mut found = self.own.ask(&cids).await;
+        let are_here = Vec::from_iter(found.iter().map(is_stored));
+        self.others.complete(&cids, &mut found).await;
+        for ((block, links), is_here) in asked.into_iter().zip(found).zip(are_here) {
+            match links {
+                StoredLinks::Absent => {}
+                StoredLinks::Stored(links) if self.waiting.len() + links.len() <= LINKS_MAX => {
+                    self.follow(block, links, is_here)
+                }
+                StoredLinks::Stored(_) | StoredLinks::Unknown => self.unexplored = Some(block.pin),
+            }
+        }
+        step.retain(|block| !block.is_root());
+        tokio::task::yield_now().await;
+        Ok(Some(step))
+    }
+
+    /// A pin that can need more than the walk has found, because a peer did not say whether it has one of its blocks.
+    pub(crate) fn unexplored(&self) -> Option<Cid> {
+        self.unexplored
+    }
+
+    fn follow(&mut self, parent: Needed, links: Vec<Cid>, is_here: bool) {
+        if links.is_empty() || parent.depth == Some(0) || !self.followed.insert((parent.cid, parent.depth)) {
+            return;
+        }
+        let depth = parent.depth.map(|depth| depth - 1);
+        let below = |cid| Needed { cid, pin: parent.pin, lacks_parent: !is_here, depth };
+        self.waiting.extend(BTreeSet::from_iter(links).into_iter().map(below));
+    }
+}

@@ -1,0 +1,104 @@
+//! Finds the blocks of pins that have no copy. They can be scattered over the members, so that none sees from its own store what
+//! is needed: a shard has leaves without their parents, and a new folder can have its root at another peer than its files.
+
+use super::MainCluster;
+use crate::census::links::{SharedWalk, Stores, is_stored};
+use cluster_component::PageStream;
+use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
+use cluster_types::account::{Fact, HAS_USERS};
+use cluster_types::integrity::StoredLinks;
+use cluster_types::{Cid, PeerId, Pin};
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Why a peer cannot leave yet.
+pub(super) const SCATTERED: &str = "they have no copy, and can need blocks that only this peer has: wait for them, start \
+                                    or remove the members that are down, or unpin them";
+
+impl MainCluster {
+    /// Begins a walk over the pins that have no copy.
+    pub(super) async fn walk_scattered(&self) -> Result<SharedWalk, ClusterError> {
+        let mut others = self.storing_members().await?;
+        others.remove(&self.parts.rpc.me());
+        // Alone, this peer has all parents of the blocks that a pin can reach.
+        let is_futile = others.is_empty() || self.config.follower_mode && !self.is_trusted_by_any(&others).await;
+        let pins = if is_futile { stream::empty().boxed() } else { self.pins_without_copy().await? };
+        Ok(SharedWalk::new(&self.census, others, pins))
+    }
+
+    /// A pin without a copy that can need a block below its root which only this member has.
+    pub(super) async fn scattered_at(&self, peer: PeerId) -> Result<Option<Cid>, ClusterError> {
+        let daemon_of = |peer: &PeerId| self.parts.monitor.latest_ping(peer).ipfs_id.unwrap_or(*peer);
+        let mut staying = &self.storing_members().await? - &self.roster.draining();
+        staying.retain(|other| daemon_of(other) != daemon_of(&peer));
+        let mut staying = Stores::new(&self.census, staying).reading_leaves();
+        let mut leaving = Stores::new(&self.census, [peer]);
+        let mut walk = self.walk_scattered().await?;
+        while let Some(mut blocks) = walk.next().await? {
+            let mut there = leaving.ask(&Vec::from_iter(blocks.iter().map(|block| block.cid))).await.into_iter();
+            blocks.retain(|_| there.next() != Some(StoredLinks::Absent));
+            let elsewhere = staying.ask(&Vec::from_iter(blocks.iter().map(|block| block.cid))).await;
+            if let Some(only_there) = elsewhere.iter().position(|links| !is_stored(links)) {
+                return Ok(Some(blocks[only_there].pin));
+            }
+        }
+        match walk.unexplored() {
+            Some(pin) if self.can_have_removed_content(peer).await? => Ok(Some(pin)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether a peer can have what a collection would keep if it were in doubt.
+    async fn can_have_removed_content(&self, peer: PeerId) -> Result<bool, ClusterError> {
+        if !self.has_trash() {
+            return Ok(false);
+        }
+        let mut pages = Arc::clone(&self.feed).removed_cids(true);
+        while let Some(mut removed) = pages.try_next().await? {
+            blocking(|| removed.retain(|cid| self.state.contains(cid) != Ok(true)));
+            for cid in removed {
+                if self.ask_for(peer, Fact::Block(cid)).await != Some(false) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(!self.feed.has_recent_removals().await?)
+    }
+
+    /// The pins of which no peer that answers has a copy.
+    pub(super) async fn pins_without_copy(&self) -> Result<PageStream<Pin, ClusterError>, ClusterError> {
+        let mut facts = self.roster.facts_of_present().await?;
+        facts.members.retain(|peer, _| self.health.matters(peer).unwrap_or(true));
+        let lacking = self.lacking_at_first_holder(&facts).await;
+        let unheld = self.planner.placed(Arc::new(move |at| facts.copies(at) == 0)).err_into();
+        let census = self.census.clone();
+        let present = self.roster.present().await?;
+        let without_copy = move |mut pins: Vec<Pin>| {
+            let census = census.clone();
+            let present = present.clone();
+            async move {
+                let cids = census.without_copy(present, pins.iter().map(|pin| pin.cid).collect()).await;
+                let cids = BTreeSet::from_iter(cids);
+                pins.retain(|pin| cids.contains(&pin.cid));
+                Ok(pins)
+            }
+        };
+        Ok(lacking.chain(unheld).and_then(without_copy).boxed())
+    }
+
+    /// The members on which the cluster relies, also those that are down.
+    async fn storing_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let mut members = &self.all_members().await? | &self.roster.missing().await?;
+        members.retain(|peer| self.health.matters(peer).unwrap_or(true));
+        Ok(members)
+    }
+
+    /// Members need not tell a follower what they have.
+    async fn is_trusted_by_any(&self, members: &BTreeSet<PeerId>) -> bool {
+        let ask = |peer: &PeerId| self.ask_for(*peer, Fact::Record(HAS_USERS.into()));
+        join_all(members.iter().map(ask)).await.iter().any(Option::is_some)
+    }
+}
