@@ -37,6 +37,12 @@ pub(super) struct Reading {
     pass: Option<Arc<dyn CheckPass>>,
 }
 
+impl Reading {
+    pub(super) fn paced(pace: Pace) -> Self {
+        Self { pace: Some(pace), pass: None }
+    }
+}
+
 impl Integrity {
     /// Begins a check of many copies, which reads shared blocks about once.
     pub(super) fn begin_pass(&self, pace: Pace) -> Reading {
@@ -48,7 +54,9 @@ impl Integrity {
         let verified = self.read_copy(pin, reading).await?;
         match &verified {
             Some(verified) if verified.is_whole() => {
-                if let Err(error) = blocking(|| self.index()?.take(vec![Event::Checked(pin.cid)])) {
+                let record =
+                    || self.keep_due_if_direct(pin).and_then(|()| self.index()?.take(vec![Event::Checked(pin.cid)]));
+                if let Err(error) = blocking(record) {
                     tracing::error!(%error, "cannot record the time of a check");
                 }
             }
@@ -76,6 +84,7 @@ impl Integrity {
         }
         self.unmark(&pin.cid).map_err(|error| error.to_string())?;
         self.forget_due_check(pin.cid).await.map_err(|error| error.to_string())?;
+        blocking(|| self.keep_due_if_direct(pin)).map_err(|error| error.to_string())?;
         self.metrics.repaired_copies.inc();
         tracing::info!(cid = %pin.cid, "repaired a damaged copy");
         Ok(())
@@ -83,7 +92,8 @@ impl Integrity {
 
     /// Whether a copy has a mark. The datastore is read only if any copy has one.
     pub(crate) fn is_marked(&self, cid: &Cid) -> Result<bool, StoreError> {
-        Ok(self.metrics.unrepaired_copies.get() > 0 && self.durable.get(Table::Peer, &mark(cid))?.is_some())
+        Ok(self.metrics.unrepaired_copies.get() > 0
+            && blocking(|| self.durable.get(Table::Peer, &mark(cid)))?.is_some())
     }
 
     /// Call this when a copy is whole again, or was given up.
@@ -92,7 +102,7 @@ impl Integrity {
         if self.is_marked(cid)? {
             let mut batch = Batch::new();
             batch.delete(Table::Peer, mark(cid));
-            self.durable.write(batch)?;
+            blocking(|| self.durable.write(batch))?;
             self.metrics.unrepaired_copies.dec();
         }
         Ok(())

@@ -11,7 +11,6 @@ mod scrub;
 mod verifying;
 
 pub(crate) use damage::NOTICED;
-pub(crate) use new_copy::has_counted;
 
 use crate::pintracker;
 use cluster_component::component::{Consensus, IpfsConnector, StateRead};

@@ -1,17 +1,15 @@
 //! Checks a new copy before it counts, at a daemon that pins stored blocks without hashing them. Other peers can collect good
 //! blocks as soon as it counts.
 //!
-//! The daemon has the pin before the check ends. A row that has never counted says that the check is due. If the row is that of an
-//! earlier copy, or is only in memory, a [note](crate::known_damage) says so.
+//! The daemon has the pin before the check ends. A row without the time of a check says that the check is due. If the row is that of an
+//! earlier copy or of a direct pin, or is only in memory, a [note](crate::known_damage) says so.
 
-use super::damage::describe;
+use super::damage::{Reading, describe};
 use super::{Integrity, stopped};
 use crate::known_damage::unchecked;
 use cluster_component::component::{Pace, ProgressSink};
 use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_component::tasks::blocking;
-use cluster_core::tracker::machine::Event;
-use cluster_core::tracker::row::Row;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, Pin, PinProgress};
 use futures::FutureExt;
@@ -23,19 +21,18 @@ pub(crate) struct DueCheck {
     is_noted: bool,
 }
 
-/// Whether the copy of this row has been whole.
-pub(crate) fn has_counted(row: &Row) -> bool {
-    row.size.is_some() || row.checked.is_some()
-}
-
 impl Integrity {
     /// Call this before the daemon pins. A change of options makes no new copy.
-    pub(crate) async fn plan_check(&self, pin: &Pin, has_counted: bool) -> Result<Option<DueCheck>, ClusterError> {
-        if !has_counted && self.is_index_durable {
+    pub(crate) async fn plan_check(&self, pin: &Pin) -> Result<Option<DueCheck>, ClusterError> {
+        let index = self.index()?;
+        let cid = pin.cid;
+        let row = self.reads.run(move || index.row(&cid)).await.ok_or_else(stopped)??;
+        let was_checked = row.is_some_and(|row| row.checked.is_some());
+        if !was_checked && self.is_index_durable {
             return Ok(Some(DueCheck { is_noted: false }));
         }
-        let key = unchecked(&pin.cid);
-        if has_counted && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
+        let key = unchecked(&cid);
+        if was_checked && self.connector.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
             let note = self.with_store(move |store| store.get(Table::Peer, &key)).await?;
             return Ok(note.map(|_| DueCheck { is_noted: true }));
         }
@@ -47,7 +44,7 @@ impl Integrity {
 
     /// Damage makes the next attempt a repair.
     pub(crate) async fn check_new(&self, pin: &Pin, due: DueCheck, sink: ProgressSink) -> Result<(), ClusterError> {
-        let verified = match self.connector.verify(pin, Some(as_progress(sink))).await {
+        let verified = match self.check(pin, &Reading::paced(as_progress(sink))).await {
             Err(_) if self.connector.hides_blocks().await => {
                 // All copies are checked as soon as the daemon allows it.
                 self.note_untraced();
@@ -56,17 +53,22 @@ impl Integrity {
             verified => verified?,
         };
         if let Some(damage) = verified.filter(|verified| !verified.is_whole()).as_ref().map(describe) {
-            self.note_damage(&[pin.cid], &damage);
             return Err(ConnectorError::Refused(damage).into());
         }
-        if due.is_noted {
+        if due.is_noted && pin.max_depth != 0 {
             self.forget_due_check(pin.cid).await?;
         }
-        // The check of a direct pin must not stand for that of a later recursive one.
-        if verified.is_some() && pin.max_depth != 0 {
-            blocking(|| self.index()?.take(vec![Event::Checked(pin.cid)]))?;
-        }
         Ok(())
+    }
+
+    /// Call this before the row of a pin gets the time of a check. That of a direct pin must not stand for a later recursive one.
+    pub(super) fn keep_due_if_direct(&self, pin: &Pin) -> Result<(), StoreError> {
+        if pin.max_depth != 0 || !self.connector.pins_unhashed() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        batch.put(Table::Peer, unchecked(&pin.cid), Vec::new());
+        self.durable.write(batch)
     }
 
     /// Call this also when a copy was repaired or given up.

@@ -276,7 +276,8 @@ impl Integrity {
     /// with a check.
     pub(super) async fn pin_with_copy(&self, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
         let (Some(pin), row) = self.own_pin_and_row(*cid).await? else { return Ok(None) };
-        let has_counted = row.as_ref().is_some_and(|row| super::has_counted(row) && !row.is_damaged());
+        let has_counted =
+            row.as_ref().is_some_and(|row| (row.size.is_some() || row.checked.is_some()) && !row.is_damaged());
         let is_held = async || self.connector.pin_ls_cid(&pin).await.map(|held| held.satisfies(pin.max_depth));
         let has_copy = match row.map(|row| row.status) {
             Some(TrackerStatus::PINNED) => true,

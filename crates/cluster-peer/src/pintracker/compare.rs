@@ -103,9 +103,10 @@ impl TrackerShell {
         Held::of(Arc::clone(&self.parts.connector), self.now()).await
     }
 
-    /// A copy whose check is due must not count by the word of the daemon.
+    /// A copy that the daemon has again is a new one. If its check is due, it must not count by the word of the daemon.
     fn observation(&self, cid: Cid, is_held: bool) -> Event {
-        if is_held && !self.integrity.has_no_doubt(&cid) { Event::Recover(cid) } else { Event::Observed(cid, is_held) }
+        let is_due = || self.parts.connector.pins_unhashed() || !self.integrity.has_no_doubt(&cid);
+        if is_held && is_due() { Event::Recover(cid) } else { Event::Observed(cid, is_held) }
     }
 
     /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the

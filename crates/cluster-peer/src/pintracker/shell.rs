@@ -15,7 +15,7 @@ use super::progress::Progresses;
 use super::rows::Rows;
 use super::share::OwnShare;
 use crate::census::AskPeer;
-use crate::integrity::{Integrity, NOTICED, has_counted};
+use crate::integrity::{Integrity, NOTICED};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
@@ -374,8 +374,7 @@ impl TrackerShell {
         }
         let mut due_check = None;
         if !is_repair && self.parts.connector.pins_unhashed() {
-            let counted = read(&self.driven().rows, cid).map_err(failure)?.as_ref().is_some_and(has_counted);
-            due_check = self.integrity.plan_check(&pin, counted).await.map_err(failure)?;
+            due_check = self.integrity.plan_check(&pin).await.map_err(failure)?;
         }
         let trace = || TraceId::of_pin(&pin);
         let span = self.begin_span(trace, "tracker/Pin", cid);

@@ -382,3 +382,26 @@ async fn the_search_for_damage_reads_a_copy_whose_change_of_options_has_failed()
 
     assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
 }
+
+#[tokio::test]
+async fn the_check_of_a_direct_pin_does_not_count_for_a_recursive_one_that_the_daemon_has_already() {
+    for make in BOTH {
+        let (world, is_elsewhere) = holding(0).await;
+        world.daemon.world().pins_unhashed = true;
+        let (tracker, _tasks) = world.start(make).await;
+        let mut direct = pin(0, "p");
+        direct.max_depth = 0;
+        direct.options.mode = cluster_types::PinMode::Direct;
+        world.consensus.log_pin(direct).await.expect("pinned");
+        pass(&world, 1).await;
+        assert!(tracker.last_check(&cid(0)).await.is_ok_and(|check| check.at.is_some()));
+        cluster_component::component::IpfsConnector::pin(&*world.daemon, &pin(0, "p"), None).await.expect("pinned");
+        is_elsewhere.store(false, Ordering::SeqCst);
+        world.daemon.corrupt(cid(0));
+
+        world.consensus.log_pin(pin(0, "p")).await.expect("pinned");
+        pass(&world, 1).await;
+
+        assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+    }
+}
