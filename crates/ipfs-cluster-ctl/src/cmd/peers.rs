@@ -126,7 +126,11 @@ async fn find_among(client: &Client, text: &str, counts_missing: bool) -> Result
     let mut named: Vec<PeerId> = pings.iter().filter(|ping| is_named(&ping.value)).map(|ping| ping.peer).collect();
     if named.is_empty() || counts_missing {
         // A missing peer sends no pings. The reference has no such report.
-        let members = client.cluster_health().await.map(|health| health.peers).unwrap_or_default();
+        let members = match client.cluster_health().await {
+            Ok(health) => health.peers,
+            Err(error) if counts_missing && error.code() != 404 => return Err(error.into()),
+            Err(_) => Vec::new(),
+        };
         named.extend(members.iter().filter(|member| member.peername == text).filter_map(|member| member.peer));
         named.sort_unstable();
         named.dedup();
