@@ -91,6 +91,9 @@ async fn end_of_drain(context: &Context, last: Option<Job>) -> Result<Option<Job
         let health = context.client.cluster_health().await?;
         if health.status == Condition::Critical {
             job.state = JobState::Failed;
+            job.add_problem(
+                "the peer has left, but its copies are not proven, because the health of the cluster is critical",
+            );
             health.problems.iter().for_each(|problem| job.add_problem(problem));
         }
     }
