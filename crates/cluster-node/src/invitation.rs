@@ -76,11 +76,19 @@ impl Membership {
         }
         let own = configuration.crdt.trusted_peers.iter().filter(|_| configuration.cluster.secret == self.secret);
         let trusted = BTreeSet::from_iter(own.filter(|peer| *peer != "*").chain(&self.trusted_peers));
+        if trusted == BTreeSet::from_iter(&configuration.crdt.trusted_peers) {
+            return Ok(());
+        }
         let set = |document: &mut Document| {
             document.set(&["consensus", "crdt", "trusted_peers"], serde_json::json!(trusted));
             Ok(())
         };
-        crate::edit::edit(folder, set).map_err(Refused)
+        crate::edit::edit(folder, set).map_err(|error| {
+            let list = serde_json::json!(trusted);
+            Refused(format!(
+                "cannot set consensus.crdt.trusted_peers to {list}: {error} (set it, and use a new invitation)"
+            ))
+        })
     }
 
     /// Makes a new configuration that of a member.
