@@ -528,7 +528,7 @@ impl IpfsConnector for Embedded {
     }
 
     fn check_denylist(&self, entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
-        shared::check(entries)
+        self.node.own.denied.check_entries(entries)
     }
 
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {

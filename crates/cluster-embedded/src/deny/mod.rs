@@ -129,6 +129,12 @@ impl Denylists {
         Self { shared: Some(Arc::new(shared)), ..self }
     }
 
+    /// Fails if a new entry for the list of the cluster would deny nothing.
+    pub(crate) fn check_entries(&self, entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
+        shared::check(entries)?;
+        self.shared.iter().try_for_each(|shared| shared.check_no_exception(entries))
+    }
+
     /// Why a list is not up to date, and which lists have mostly invalid lines.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lists = Arc::clone(&self.lists.read());

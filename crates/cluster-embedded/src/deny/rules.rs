@@ -106,7 +106,50 @@ impl Root {
     }
 }
 
+/// What a rule names, unless that is a hash.
+struct Subject {
+    /// `None`: any.
+    root: Option<Root>,
+    /// Percent-encoded.
+    names: String,
+    is_prefix: bool,
+}
+
+impl Subject {
+    fn parse(rule: &str) -> Option<Self> {
+        let (is_prefix, rule) = rule.strip_suffix('*').map_or((false, rule), |rule| (true, rule));
+        let rooted = rule.split_at_checked("/ipfs/".len()).and_then(|(start, rest)| {
+            let start = ["/ipfs/", "/ipld/", "/ipns/"].into_iter().find(|known| known.eq_ignore_ascii_case(start))?;
+            Some(format!("{start}{rest}"))
+        });
+        if rooted.is_none() && rule.starts_with('/') {
+            return Some(Self { root: None, names: rule.to_owned(), is_prefix });
+        }
+        let path = IpfsPath::parse_argument(rooted.as_deref().unwrap_or(rule)).ok()?;
+        let name = || Root::named(path.segments().nth(1).unwrap_or_default());
+        let root = path.root().map_or_else(name, |root| Root::Content(*root));
+        Some(Self { root: Some(root), names: path.segments().skip(2).collect::<Vec<_>>().join("/"), is_prefix })
+    }
+}
+
 impl Rules {
+    /// Whether an exception of this list allows what a denial names. What a hash stands for is not known.
+    pub(super) fn allows_subject_of(&self, denial: &str) -> bool {
+        let first = denial.split_whitespace().next().unwrap_or_default();
+        let verdict = if let Some(hash) = first.strip_prefix("//") {
+            parse_hash(hash).ok().and_then(|(function, digest)| {
+                self.hashed.iter().find(|(known, _)| *known == function)?.1.get(&digest).copied()
+            })
+        } else {
+            Subject::parse(first).and_then(|Subject { root, names, is_prefix }| {
+                // No rule has a zero byte or an empty domain, so these stand for any rest and any root.
+                let names = percent_decode_str(&names).decode_utf8_lossy() + if is_prefix { "\0" } else { "" };
+                self.of_path(&root.unwrap_or(Root::Domain(String::new())), &names)
+            })
+        };
+        verdict.is_some_and(|verdict| verdict.allows)
+    }
+
     /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
     pub(super) fn parse(input: impl Read, invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
         let text = decode(input).map_err(|error| error.to_string())?;
@@ -180,38 +223,21 @@ impl Rules {
     }
 
     fn add_hash(&mut self, text: &str, verdict: Verdict) -> Result<(), String> {
-        let hash = match data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()) {
-            Ok(digest) if digest.len() == 32 => Multihash::wrap(0x12, &digest).ok(),
-            // Decoding base58 takes the square of its length.
-            _ if text.len() > 128 => None,
-            _ => Base::Base58Btc.decode(text).ok().and_then(|bytes| Multihash::from_bytes(&bytes).ok()),
-        };
-        let hash: Multihash<64> = hash.ok_or("expected a multihash in base58, or 64 hexadecimal digits, after //")?;
-        let function = HashFunction::of(&Cid::new_v1(dag::RAW, hash));
-        let (function, digest) = function.zip(hash.digest().first_chunk()).ok_or("unsupported hash function")?;
+        let (function, digest) = parse_hash(text)?;
         let at = self.hashed.iter().position(|(known, _)| *known == function).unwrap_or_else(|| {
             self.hashed.push((function, HashMap::new()));
             self.hashed.len() - 1
         });
-        self.hashed[at].1.insert(*digest, verdict);
+        self.hashed[at].1.insert(digest, verdict);
         Ok(())
     }
 
     fn add_path(&mut self, rule: &str, verdict: Verdict) -> Result<(), String> {
-        let (is_prefix, rule) = rule.strip_suffix('*').map_or((false, rule), |rule| (true, rule));
-        let rooted = rule.split_at_checked("/ipfs/".len()).and_then(|(start, rest)| {
-            let start = ["/ipfs/", "/ipld/", "/ipns/"].into_iter().find(|known| known.eq_ignore_ascii_case(start))?;
-            Some(format!("{start}{rest}"))
-        });
-        let (rules, names) = if rooted.is_some() || !rule.starts_with('/') {
-            let path = IpfsPath::parse_argument(rooted.as_deref().unwrap_or(rule))
-                .map_err(|_| "expected /ipfs/CID, /ipns/NAME or //HASH")?;
-            let name = || Root::named(path.segments().nth(1).unwrap_or_default());
-            let key = path.root().map_or_else(name, |root| Root::Content(*root)).key();
-            let rules = self.by_root.entry(key).or_insert_with(|| Vec::with_capacity(1));
-            (rules, path.segments().skip(2).collect::<Vec<_>>().join("/"))
-        } else {
-            (&mut self.anywhere, rule.to_owned())
+        let Subject { root, names, is_prefix } =
+            Subject::parse(rule).ok_or("expected /ipfs/CID, /ipns/NAME or //HASH")?;
+        let rules = match root {
+            Some(root) => self.by_root.entry(root.key()).or_insert_with(|| Vec::with_capacity(1)),
+            None => &mut self.anywhere,
         };
         // Kubo reads a plus as a space.
         let spaced = names.contains('+').then(|| names.replace('+', " "));
@@ -221,6 +247,19 @@ impl Rules {
         }
         Ok(())
     }
+}
+
+fn parse_hash(text: &str) -> Result<(HashFunction, [u8; DIGEST_BYTES]), &'static str> {
+    let hash = match data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()) {
+        Ok(digest) if digest.len() == 32 => Multihash::wrap(0x12, &digest).ok(),
+        // Decoding base58 takes the square of its length.
+        _ if text.len() > 128 => None,
+        _ => Base::Base58Btc.decode(text).ok().and_then(|bytes| Multihash::from_bytes(&bytes).ok()),
+    };
+    let hash: Multihash<64> = hash.ok_or("expected a multihash in base58, or 64 hexadecimal digits, after //")?;
+    let function = HashFunction::of(&Cid::new_v1(dag::RAW, hash));
+    let (function, digest) = function.zip(hash.digest().first_chunk()).ok_or("unsupported hash function")?;
+    Ok((function, *digest))
 }
 
 /// A line ends with a line feed, a carriage return, or both.

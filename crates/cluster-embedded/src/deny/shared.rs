@@ -54,7 +54,7 @@ enum Failure {
 }
 
 /// Fails unless each entry is one rule, or the URL of a web server.
-pub(crate) fn check(entries: &Denylist) -> Result<(), ConnectorError> {
+pub(super) fn check(entries: &Denylist) -> Result<(), ConnectorError> {
     for rule in &entries.rules {
         if let Some(mistake) = likely_mistake(rule) {
             return Err(ConnectorError::Invalid(format!("invalid rule {rule:?}: {mistake}")));
@@ -101,6 +101,16 @@ impl Shared {
             Rules::parse(lines.join("\n").as_bytes(), &mut |_, _| {}).unwrap_or_default()
         });
         Self { rules, urls: list.map(|list| list.subscriptions.clone()), folder, downloads: RwLock::default() }
+    }
+
+    /// An exception wins, so a new rule for what it allows would deny nothing.
+    pub(super) fn check_no_exception(&self, entries: &Denylist) -> Result<(), ConnectorError> {
+        let rules = self.rules.get();
+        entries.rules.iter().find(|rule| rules.allows_subject_of(rule)).map_or(Ok(()), |rule| {
+            Err(ConnectorError::Invalid(format!(
+                "an exception would win over {rule:?}: find it with `ipfs-cluster-ctl deny ls`, and remove it"
+            )))
+        })
     }
 
     pub(super) fn by_rules(&self, verdict: impl Fn(&Rules) -> Option<Verdict>) -> Option<(String, Verdict)> {

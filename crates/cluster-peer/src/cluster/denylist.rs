@@ -21,7 +21,6 @@ impl MainCluster {
         let (list, _) = self.parts.settings.denylist();
         if adds {
             check_size(entries, &list)?;
-            check_no_exception(entries, &list)?;
             self.parts.connector.check_denylist(entries).map_err(|error| ClusterError::Invalid(error.to_string()))?;
         } else if let Some(unknown) =
             entries.rules.difference(&list.rules).chain(entries.subscriptions.difference(&list.subscriptions)).next()
@@ -51,18 +50,6 @@ impl MainCluster {
         }
         Ok(report)
     }
-}
-
-/// An exception wins, so a rule for the same path would deny nothing.
-fn check_no_exception(new: &Denylist, list: &Denylist) -> Result<(), ClusterError> {
-    let path = |rule: &str| rule.trim_start_matches("/ipfs/").trim_end_matches('/').to_owned();
-    let denied = BTreeSet::from_iter(new.rules.iter().map(|rule| path(rule)));
-    let wins = |rule: &&String| rule.strip_prefix(['!', '+', '-']).is_some_and(|rule| denied.contains(&path(rule)));
-    list.rules.iter().find(wins).map_or(Ok(()), |exception| {
-        Err(ClusterError::Invalid(format!(
-            "the exception {exception:?} would win: remove it with `ipfs-cluster-ctl deny rm`"
-        )))
-    })
 }
 
 fn check_size(new: &Denylist, list: &Denylist) -> Result<(), ClusterError> {

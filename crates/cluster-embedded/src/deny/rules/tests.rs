@@ -126,3 +126,22 @@ fn the_hash_of_a_folder_denies_the_paths_below_it() {
         [true, true, false, false]
     );
 }
+
+#[test]
+fn an_exception_is_found_in_each_spelling_of_what_it_allows() {
+    let new = Naming { version_1: true, ..Naming::default() }.cid(dag::DAG_PB, b"a");
+    let old = Cid::new_v0(*new.hash()).unwrap();
+    let hash = format!("//{}", "ab".repeat(32));
+    for (exception, denial, wins) in [
+        (format!("!{old}"), format!("/ipfs/{new}"), true),
+        (format!("!/ipfs/{old}/a*"), format!("/ipfs/{new}/ab*"), true),
+        ("!/a%20b".into(), format!("/ipfs/{new}/a%20b/"), true),
+        (format!("!{hash}"), hash.to_uppercase(), true),
+        (format!("!/ipfs/{old}/a"), format!("/ipfs/{old}/a*"), false),
+        (format!("!/ipfs/{old}/a"), "/a".into(), false),
+        (format!("!/ipfs/{old}"), format!("!/ipfs/{old}"), false),
+    ] {
+        let rules = Rules::parse(exception.as_bytes(), &mut |_, why| panic!("{why}")).unwrap();
+        assert_eq!(rules.allows_subject_of(&denial), wins, "{exception} {denial}");
+    }
+}
