@@ -357,7 +357,9 @@ impl IpfsConnector for Embedded {
             return Err(ConnectorError::Forbidden(text.into()));
         }
         let cid = *cid;
+        let no_collection = Arc::clone(&self.node.own.removing).read_owned().await;
         let remove = move |node: &Node| {
+            let _held = no_collection;
             node.begin_grace(&cid)?;
             node.release_upload(&cid)?;
             Ok::<_, BlockError>(node.pins.remove(&cid)?)

@@ -48,7 +48,7 @@ pub(crate) struct Own {
     /// Held while the mutable file system is changed.
     pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
     /// Held while blocks are removed. Callers wait for it here, where they take no thread.
-    pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) removing: Arc<tokio::sync::RwLock<()>>,
     pub(crate) reports: Reports,
     pub(crate) traffic: Traffic,
     /// Why the last pass could not empty the disks.

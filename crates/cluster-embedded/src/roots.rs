@@ -35,14 +35,15 @@ pub(crate) type OnRoot<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
 pub(crate) type Roots<'a> = &'a dyn Fn(OnRoot<'_>) -> Result<(), BlockError>;
 
 impl Node {
-    /// Runs work that removes blocks, after any other such work.
+    /// Runs work that removes blocks, after any other such work. Unpins wait for its end: a pin that is made after the roots were
+    /// listed can need their blocks.
     pub(crate) async fn removing<T: Send + 'static>(
         self: &Arc<Self>,
         scope: Scope,
         remove: impl FnOnce(&Self, Roots<'_>) -> Result<T, BlockError> + Send + 'static,
     ) -> Result<T, ConnectorError> {
         self.check_pinset_is_back().await?;
-        let turn = Arc::clone(&self.own.removing).lock_owned().await;
+        let turn = Arc::clone(&self.own.removing).write_owned().await;
         // An upload can lose its lease while the roots are listed, and be too late for that list.
         let lease = self.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
         let (graces, given_up): (&[Grace], _) = match (scope, self.gc_roots()) {

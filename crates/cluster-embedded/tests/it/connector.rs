@@ -768,3 +768,42 @@ async fn a_grace_stays_until_the_peer_has_the_latest_settings() {
     assert!(hours_until_empty(&node, &clock, 10_000).await.is_some());
     tasks.stop().await;
 }
+
+/// A peer that meets the test at a barrier when it begins to list its roots, and again before it ends.
+struct Slow(tokio::sync::Barrier);
+
+#[async_trait]
+impl GcRoots for Slow {
+    fn roots(self: Arc<Self>) -> cluster_component::PageStream<Cid, ClusterError> {
+        let none = async move {
+            self.0.wait().await;
+            self.0.wait().await;
+            Ok(Vec::new())
+        };
+        futures::stream::once(none).boxed()
+    }
+
+    async fn has_pinset_from(&self, _: cluster_types::Timestamp) -> Result<bool, ClusterError> {
+        Ok(true)
+    }
+}
+
+#[tokio::test]
+async fn a_collection_keeps_what_is_unpinned_while_its_roots_are_listed() {
+    let peer = Arc::new(Slow(tokio::sync::Barrier::new(2)));
+    let port = GcRootsPort::default();
+    port.bind(&(Arc::clone(&peer) as _));
+    let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port) };
+    let made = node_with(EmbeddedConfig { gc_watermark: 0, ..EmbeddedConfig::default() }, None, Some(wanted));
+    let (root, blocks) = file(&bytes(24, 1_000));
+    put(&made.node, &blocks).await;
+    made.node.pin(&recursive(root), None).await.expect("pinned");
+
+    let unpin = async {
+        peer.0.wait().await;
+        tokio::join!(made.node.unpin(&root), peer.0.wait()).0
+    };
+
+    assert_eq!(tokio::join!(made.node.repo_gc(), unpin), (Ok(Vec::new()), Ok(())));
+}
