@@ -2,6 +2,7 @@
 //! every stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for
 //! that. It copies only UnixFS roots there, so the content is linked from a directory.
 
+use super::links::{plain_links, with_codec};
 use super::pins::cid_of_pin;
 use super::verify::{Stored, walk};
 use super::{COLLECT, IpfsHttp, stat_call};
@@ -10,11 +11,14 @@ use cluster_component::PageStream;
 use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
+use cluster_types::integrity::StoredLinks;
 use cluster_types::{Cid, Pin, PinOptions};
 use dag::check::Checked;
 use dag::hash::Naming;
+use dag::links::Walk;
 use dag::pb::{Kind, Link, Node, UnixFs};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The path of the directory in the mutable file system.
 const PATH: &str = "/.ipfs-cluster-spared";
@@ -37,11 +41,11 @@ impl IpfsHttp {
         while let Some(page) = roots.try_next().await? {
             let stored = stream::iter(page).map(|cid| self.if_stored(cid)).buffered(LOOKUPS_AT_ONCE);
             for cid in stored.try_collect::<Vec<_>>().await?.into_iter().flatten() {
-                self.check_links(cid, &checked).await?;
-                if links.len() == LINKS_MAX {
-                    links = vec![self.store_directory(&links).await?];
+                if self.check_links(cid, &checked).await? {
+                    self.add_link(&mut links, cid).await?;
+                } else {
+                    self.link_each_block(&mut links, cid).await?;
                 }
-                links.push(cid);
             }
         }
         if links.is_empty() {
@@ -49,6 +53,31 @@ impl IpfsHttp {
         }
         let directory = self.store_directory(&links).await?;
         self.daemon.call(&format!("files/cp?arg=/ipfs/{directory}&arg={PATH}"), self.timeout()).await.map(drop)
+    }
+
+    async fn add_link(&self, links: &mut Vec<Cid>, cid: Cid) -> Result<(), ConnectorError> {
+        if links.len() == LINKS_MAX {
+            *links = vec![self.store_directory(links).await?];
+        }
+        links.push(cid);
+        Ok(())
+    }
+
+    /// A block that the daemon cannot decode, as one with the wrong codec, would abort its collection. It keeps blocks by their
+    /// hashes, and decodes no raw ones.
+    async fn link_each_block(&self, links: &mut Vec<Cid>, root: Cid) -> Result<(), ConnectorError> {
+        let mut walk = Walk::new(*root);
+        while let Some(cid) = walk.next().map(Cid) {
+            match self.links_of_stored(cid).await.unwrap_or(StoredLinks::Unknown) {
+                StoredLinks::Stored(below) => {
+                    let followed = walk.supply_links(&cid, below.iter().map(|link| **link).collect());
+                    self.add_link(links, if followed.is_ok() { with_codec(&cid, dag::RAW) } else { cid }).await?;
+                }
+                StoredLinks::Unknown => self.add_link(links, cid).await?,
+                StoredLinks::Absent => {}
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the daemon would not find all blocks of its recursive pins.
@@ -63,13 +92,14 @@ impl IpfsHttp {
         }
         stream::iter(roots)
             .map(Ok)
-            .try_for_each_concurrent(LOOKUPS_AT_ONCE, |root| self.check_links(root, &checked))
+            .try_for_each_concurrent(LOOKUPS_AT_ONCE, |root| self.check_links(root, &checked).map_ok(drop))
             .await
     }
 
     /// The daemon does not hash the blocks whose links it follows. If a damaged one can be parsed, as an empty file can, it
-    /// collects the good ones below it. It refuses by itself if one is missing.
-    async fn check_links(&self, root: Cid, checked: &Checked) -> Result<(), ConnectorError> {
+    /// collects the good ones below it. It refuses by itself if one is missing. Returns whether it can decode all of them for sure.
+    async fn check_links(&self, root: Cid, checked: &Checked) -> Result<bool, ConnectorError> {
+        let is_plain = &AtomicBool::new(true);
         let read = |cid: Cid| async move {
             if cid.codec() == dag::RAW {
                 return Ok(Stored::Good(Bytes::new()));
@@ -83,10 +113,15 @@ impl IpfsHttp {
                     )))
                 }
                 Err(error) if error.is_blocked() => Ok(Stored::Hidden),
+                Ok(Stored::Good(data) | Stored::Unchecked(data)) if plain_links(&cid, &data).is_none() => {
+                    is_plain.store(false, Ordering::Relaxed);
+                    Ok(Stored::Unchecked(data))
+                }
                 stored => stored,
             }
         };
-        walk(&Pin::new(root, PinOptions::default()), None, Some(checked.clone()), read).await.map(drop)
+        walk(&Pin::new(root, PinOptions::default()), None, Some(checked.clone()), read).await?;
+        Ok(is_plain.load(Ordering::Relaxed))
     }
 
     /// An error only leaves garbage, and the next collection retries.

@@ -9,6 +9,7 @@ mod disk;
 mod gc_roots;
 mod hashes;
 mod import;
+mod links;
 mod pins;
 mod purge;
 mod repair;
@@ -51,7 +52,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch::Sender;
 use tokio::sync::{Mutex, RwLock};
-use verify::Stored;
 
 /// The characters that are not escaped in a query. As Go's `url.QueryEscape`.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -443,12 +443,11 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {
-        match self.stored(*cid).await {
-            Ok(Stored::Good(data) | Stored::Unchecked(data)) => {
-                StoredLinks::Stored(dag::links::links_of(cid, &data).into_iter().flatten().map(Cid).collect())
-            }
-            Ok(Stored::Missing) => StoredLinks::Absent,
-            Ok(_) | Err(_) => StoredLinks::Unknown,
+        match self.links_of_stored(*cid).await {
+            Ok(links) => links,
+            // No pin can get it from this daemon.
+            Err(error) if error.is_blocked() => StoredLinks::Absent,
+            Err(_) => StoredLinks::Unknown,
         }
     }
 

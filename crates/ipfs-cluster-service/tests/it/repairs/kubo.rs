@@ -345,3 +345,17 @@ fn proc_a_new_pin_over_a_rotten_block_of_a_kubo_is_never_pinned() {
         status.contains("PIN_ERROR: the copy is damaged")
     });
 }
+
+#[test]
+fn proc_a_pin_with_the_wrong_codec_stops_no_collection_of_a_kubo() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let [block, garbage] =
+        [b"no protobuf", b"and garbage"].map(|data| kubo.add(&["--cid-version=1", "--pin=false"], data).to_string());
+    let files = [&block, &garbage].map(|cid| kubo.file_of(cid));
+    let mistaken = kubo.ask(&["cid", "format", "-v=1", "--mc=dag-pb", &block]);
+    assert_eq!(peer.ctl(&["pin", "add", "--no-status", mistaken.trim()]).code, 0);
+    until(&peer, &["status", mistaken.trim()], |status| status.contains("PIN_ERROR"));
+
+    assert_eq!((peer.ctl(&["ipfs", "gc"]).code, files.map(|file| file.exists())), (0, [true, false]));
+}

@@ -1,0 +1,46 @@
+//! Finds the links of stored blocks as the daemon does. It knows more codecs than this peer, and is less strict with some.
+
+use super::IpfsHttp;
+use super::verify::Stored;
+use bytes::Bytes;
+use cluster_component::component::IpfsConnector;
+use cluster_component::errors::ConnectorError;
+use cluster_component::refusal::RefusalCause;
+use cluster_types::Cid;
+use cluster_types::integrity::StoredLinks;
+use dag::links::{CBOR, DAG_JOSE, DAG_JSON, JSON, links_of};
+
+/// The links of a block, unless the daemon can fail to decode it.
+pub(super) fn plain_links(cid: &Cid, data: &Bytes) -> Option<Vec<Cid>> {
+    let links = links_of(cid, data).ok().filter(|_| !matches!(cid.codec(), CBOR | JSON | DAG_JOSE))?;
+    Some(links.into_iter().map(Cid).collect())
+}
+
+pub(super) fn with_codec(cid: &Cid, codec: u64) -> Cid {
+    Cid(cid::Cid::new_v1(codec, *cid.hash()))
+}
+
+impl IpfsHttp {
+    pub(super) async fn links_of_stored(&self, cid: Cid) -> Result<StoredLinks, ConnectorError> {
+        Ok(match self.stored(cid).await? {
+            Stored::Good(data) | Stored::Unchecked(data) => match plain_links(&cid, &data) {
+                Some(links) => StoredLinks::Stored(links),
+                None => self.decoded_links(cid).await?,
+            },
+            Stored::Missing => StoredLinks::Absent,
+            Stored::Hidden | Stored::Unsupported if !self.has_block(&cid).await? => StoredLinks::Absent,
+            _ => StoredLinks::Unknown,
+        })
+    }
+
+    /// `dag/get` answers with dag-json, and reads no other block. No pin can follow a block for which it fails.
+    async fn decoded_links(&self, cid: Cid) -> Result<StoredLinks, ConnectorError> {
+        match self.daemon.call(&format!("dag/get?arg={cid}&offline=true"), self.timeout()).await {
+            Ok(json) => {
+                Ok(plain_links(&with_codec(&cid, DAG_JSON), &json).map_or(StoredLinks::Unknown, StoredLinks::Stored))
+            }
+            Err(error) if error.refusal() == Some(RefusalCause::Failed) => Ok(StoredLinks::Stored(Vec::new())),
+            Err(error) => Err(error),
+        }
+    }
+}
