@@ -1,10 +1,13 @@
 //! Walks over the content of pins through the blocks of several peers. Only links travel, and nothing is fetched.
 
 use super::{CALL_TIMEOUT, Census};
+use crate::usage::known;
 use cluster_component::PageStream;
+use cluster_component::component::StateRead;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{IPFSConnector, Target};
+use cluster_component::tasks::blocking;
 use cluster_types::integrity::{LinksRequest, StoredLinks};
 use cluster_types::{Cid, PeerId, Pin};
 use futures::{StreamExt, TryStreamExt};
@@ -22,6 +25,15 @@ pub(crate) struct Stores {
     /// Each with whether it answers.
     peers: Vec<(PeerId, bool)>,
     reads_leaves: bool,
+}
+
+/// Why a walk can have missed blocks that a pin needs. The greater doubt counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Doubt {
+    /// It can need removed content. Its blocks have been together before, or a peer can have one that will never say so.
+    Trash(Cid),
+    /// It can need any block, and a peer has not said for now whether it has one that leads there.
+    Anything(Cid),
 }
 
 impl Stores {
@@ -67,6 +79,13 @@ pub(crate) fn is_stored(links: &StoredLinks) -> bool {
 }
 
 impl Census {
+    /// Whether a peer refuses the question for links: one of the reference, an earlier build, or one that does not trust this peer.
+    pub(crate) async fn withholds_links(&self, peer: PeerId) -> bool {
+        let request = LinksRequest { cids: Vec::new(), reads_leaves: false };
+        let mut pages = self.rpc.stream::<IPFSConnector::Links>(Target::Peer(peer), request);
+        matches!(in_time(&*self.clock, CALL_TIMEOUT, pages.next()).await, Some(Some(Err(error))) if error.is_unknown_call())
+    }
+
     /// The answers up to the first failure. Links beyond `room` are unknown.
     async fn links_at(&self, peer: PeerId, request: LinksRequest, room: &mut usize) -> Vec<StoredLinks> {
         let count = request.cids.len();
@@ -97,11 +116,17 @@ pub(crate) struct Needed {
     pub(crate) lacks_parent: bool,
     /// How many levels below it the pin needs. `None`: all.
     depth: Option<u32>,
+    was_complete: bool,
 }
 
 impl Needed {
-    fn root(pin: &Pin) -> Self {
-        Self { cid: pin.cid, pin: pin.cid, lacks_parent: false, depth: u32::try_from(pin.max_depth).ok() }
+    fn root(pin: &Pin, state: &dyn StateRead) -> Self {
+        let was_complete = matches!(known::record(state, pin), Ok(Some(_)));
+        Self { cid: pin.cid, pin: pin.cid, lacks_parent: false, depth: u32::try_from(pin.max_depth).ok(), was_complete }
+    }
+
+    fn can_have_links(&self) -> bool {
+        self.cid.codec() != dag::RAW && self.depth != Some(0)
     }
 
     fn is_root(&self) -> bool {
@@ -116,18 +141,26 @@ pub(crate) struct SharedWalk {
     others: Stores,
     waiting: Vec<Needed>,
     followed: BTreeSet<(Cid, Option<u32>)>,
-    unexplored: Option<Cid>,
+    does_any_withhold: bool,
+    doubt: Option<Doubt>,
 }
 
 impl SharedWalk {
-    pub(crate) fn new(census: &Census, others: BTreeSet<PeerId>, pins: PageStream<Pin, ClusterError>) -> Self {
+    /// `does_any_withhold`: there are more peers than `others`, which cannot be asked.
+    pub(crate) fn new(
+        census: &Census,
+        others: BTreeSet<PeerId>,
+        does_any_withhold: bool,
+        pins: PageStream<Pin, ClusterError>,
+    ) -> Self {
         Self {
             pins: pins.fuse().boxed(),
             own: Stores::new(census, [census.rpc.me()]),
             others: Stores::new(census, others),
             waiting: Vec::new(),
             followed: BTreeSet::new(),
-            unexplored: None,
+            does_any_withhold,
+            doubt: None,
         }
     }
 
@@ -135,10 +168,10 @@ impl SharedWalk {
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Needed>>, ClusterError> {
         if self.waiting.is_empty() {
             let Some(pins) = self.pins.try_next().await? else { return Ok(None) };
-            self.waiting.extend(pins.iter().map(Needed::root));
+            blocking(|| self.waiting.extend(pins.iter().map(|pin| Needed::root(pin, &*self.own.census.state))));
         }
         let mut step = self.waiting.split_off(self.waiting.len().saturating_sub(BLOCKS_AT_ONCE));
-        let can_lead_on = |block: &&Needed| block.is_root() || block.cid.codec() != dag::RAW && block.depth != Some(0);
+        let can_lead_on = |block: &&Needed| block.is_root() || block.can_have_links();
         let is_new = |block: &&Needed| !self.followed.contains(&(block.cid, block.depth));
         let asked = Vec::from_iter(step.iter().filter(can_lead_on).filter(is_new).copied());
         let cids = Vec::from_iter(asked.iter().map(|block| block.cid));
@@ -146,22 +179,24 @@ impl SharedWalk {
         let are_here = Vec::from_iter(found.iter().map(is_stored));
         self.others.complete(&cids, &mut found).await;
         for ((block, links), is_here) in asked.into_iter().zip(found).zip(are_here) {
-            match links {
-                StoredLinks::Absent => {}
+            let doubt = match links {
                 StoredLinks::Stored(links) if self.waiting.len() + links.len() <= LINKS_MAX => {
-                    self.follow(block, links, is_here)
+                    self.follow(block, links, is_here);
+                    None
                 }
-                StoredLinks::Stored(_) | StoredLinks::Unknown => self.unexplored = Some(block.pin),
-            }
+                StoredLinks::Absent => self.does_any_withhold.then_some(Doubt::Trash(block.pin)),
+                _ if block.was_complete || !block.can_have_links() => Some(Doubt::Trash(block.pin)),
+                _ => Some(Doubt::Anything(block.pin)),
+            };
+            self.doubt = self.doubt.max(doubt);
         }
         step.retain(|block| !block.is_root());
         tokio::task::yield_now().await;
         Ok(Some(step))
     }
 
-    /// A pin that can need more than the walk has found, because a peer did not say whether it has one of its blocks.
-    pub(crate) fn unexplored(&self) -> Option<Cid> {
-        self.unexplored
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        self.doubt
     }
 
     fn follow(&mut self, parent: Needed, links: Vec<Cid>, is_here: bool) {
@@ -169,7 +204,7 @@ impl SharedWalk {
             return;
         }
         let depth = parent.depth.map(|depth| depth - 1);
-        let below = |cid| Needed { cid, pin: parent.pin, lacks_parent: !is_here, depth };
+        let below = |cid| Needed { cid, lacks_parent: !is_here, depth, ..parent };
         self.waiting.extend(BTreeSet::from_iter(links).into_iter().map(below));
     }
 }

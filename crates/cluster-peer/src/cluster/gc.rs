@@ -47,11 +47,16 @@ impl MainCluster {
     }
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
-        if self.health.is_reference(peer).await?
-            && let Some(pin) = self.depending_on_reference(peer).await?.first()
-        {
+        let needing = match self.health.is_reference(peer).await? {
+            true => self.depending_on_reference(peer).await?.first().map(|pin| ("a Go peer", *pin)),
+            false if self.roster.is_voter(&peer) && self.census.withholds_links(peer).await => {
+                self.scattered_at(peer).await?.map(|pin| ("an earlier build", pin))
+            }
+            false => None,
+        };
+        if let Some((kind, pin)) = needing {
             let text = format!(
-                "nothing was collected, because a Go peer would remove what it has of {pin}, or of a version that this \
+                "nothing was collected, because {kind} would remove what it has of {pin}, or of a version that this \
                  replaces: wait until that pin has a copy, or unpin it"
             );
             return Err(ClusterError::Invalid(text).into());

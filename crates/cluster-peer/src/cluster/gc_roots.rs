@@ -1,7 +1,7 @@
 //! What a garbage collection must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
-use crate::census::links::SharedWalk;
+use crate::census::links::Doubt;
 use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use crate::pintracker::Held;
@@ -30,8 +30,8 @@ impl MainCluster {
         let lists = async move {
             self.wait_while(Self::lacks_pinset).await?;
             // First, because the other lists must have the changes that this brings.
-            let is_behind = self.has_trash() && !self.has_acknowledged_changes().await;
-            let removed = Arc::clone(&self).needed_without_pin(self.walk_scattered().await?, is_behind);
+            let is_behind = self.can_lack_changes().await;
+            let removed = Arc::clone(&self).needed_without_pin(is_behind);
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
             let lacking = lacking
@@ -49,10 +49,15 @@ impl MainCluster {
             let unconfirmed =
                 pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
             // Uploads come first: by the time that one has lost its row, its pin is here.
-            let lists = uploads.chain(lacking).chain(former).chain(unconfirmed).chain(removed);
+            let lists =
+                uploads.chain(lacking).chain(former).chain(unconfirmed).chain(stream::once(removed).try_flatten());
             Ok::<_, ClusterError>(lists.chain(stream::once(end)))
         };
         stream::once(lists).try_flatten().boxed()
+    }
+
+    async fn can_lack_changes(&self) -> bool {
+        self.has_trash() && !self.has_acknowledged_changes().await
     }
 
     pub(super) fn has_trash(&self) -> bool {
@@ -61,17 +66,27 @@ impl MainCluster {
 
     /// The blocks of a walk to which no stored block leads, and then the trash if more can be needed. `is_behind`: this peer can
     /// lack changes that were acknowledged.
-    fn needed_without_pin(self: Arc<Self>, walk: SharedWalk, is_behind: bool) -> PageStream<Cid, ClusterError> {
+    async fn needed_without_pin(
+        self: Arc<Self>,
+        is_behind: bool,
+    ) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        // A removal that the other lists have seen can have overtaken the pin that takes its place.
+        let is_behind = is_behind || self.can_lack_changes().await;
+        let walk = self.walk_scattered().await?;
         let lists = stream::try_unfold(Some((self, walk)), move |state| async move {
             let Some((this, mut walk)) = state else { return Ok::<_, ClusterError>(None) };
             if let Some(blocks) = walk.next().await? {
                 let roots = blocks.iter().filter(|block| block.lacks_parent).map(|block| block.cid).collect();
                 return Ok(Some((stream::iter([Ok(roots)]).boxed(), Some((this, walk)))));
             }
-            let doubt = if is_behind { Some(BEHIND.into()) } else { walk.unexplored().map(unexplored) };
+            let doubt = match walk.doubt() {
+                Some(Doubt::Anything(pin)) => return Err(ClusterError::Invalid(unexplored(pin))),
+                Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
+                _ => is_behind.then(|| BEHIND.into()),
+            };
             Ok(Some((this.trash_to_keep(doubt).await?, None)))
         });
-        lists.try_flatten().boxed()
+        Ok(lists.try_flatten().boxed())
     }
 
     /// The trash, if there is a doubt about what is needed. A purge keeps it in any case.

@@ -15,6 +15,7 @@ use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::sync::Arc;
 
 impl MainCluster {
@@ -43,6 +44,9 @@ impl MainCluster {
                     || known::has_never_arrived(&*self.state, pin, survey.of(&pin.cid)) != Ok(true)
             };
             count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
+        }
+        if count == 0 && can_keep && !self.pins_without_copy().await?.try_all(|page| ready(page.is_empty())).await? {
+            count = self.needing_block_of(peer, &mut self.walk_scattered().await?).await?.is_some().into();
         }
         Ok(count)
     }

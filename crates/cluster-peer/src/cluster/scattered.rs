@@ -2,11 +2,11 @@
 //! is needed: a shard has leaves without their parents, and a new folder can have its root at another peer than its files.
 
 use super::MainCluster;
-use crate::census::links::{SharedWalk, Stores, is_stored};
+use crate::census::links::{Doubt, SharedWalk, Stores, is_stored};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_types::account::{Fact, HAS_USERS};
+use cluster_types::account::Fact;
 use cluster_types::integrity::StoredLinks;
 use cluster_types::{Cid, PeerId, Pin};
 use futures::future::join_all;
@@ -23,20 +23,36 @@ impl MainCluster {
     pub(super) async fn walk_scattered(&self) -> Result<SharedWalk, ClusterError> {
         let mut others = self.storing_members().await?;
         others.remove(&self.parts.rpc.me());
-        // Alone, this peer has all parents of the blocks that a pin can reach.
-        let is_futile = others.is_empty() || self.config.follower_mode && !self.is_trusted_by_any(&others).await;
+        let withholds = join_all(others.iter().map(|peer| self.census.withholds_links(*peer))).await;
+        let does_any_withhold = withholds.contains(&true);
+        // Alone, this peer has all parents of the blocks that a pin can reach. Members need not tell a follower what they have.
+        let is_futile = others.is_empty() || self.config.follower_mode && does_any_withhold;
         let pins = if is_futile { stream::empty().boxed() } else { self.pins_without_copy().await? };
-        Ok(SharedWalk::new(&self.census, others, pins))
+        let asked = others.into_iter().zip(withholds).filter_map(|(peer, withholds)| (!withholds).then_some(peer));
+        Ok(SharedWalk::new(&self.census, asked.collect(), does_any_withhold, pins))
     }
 
-    /// A pin without a copy that can need a block below its root which only this member has.
+    /// A pin without a copy that can need a block which only this member has.
     pub(super) async fn scattered_at(&self, peer: PeerId) -> Result<Option<Cid>, ClusterError> {
+        let mut walk = self.walk_scattered().await?;
+        Ok(match (self.needing_block_of(peer, &mut walk).await?, walk.doubt()) {
+            (Some(pin), _) | (None, Some(Doubt::Anything(pin))) => Some(pin),
+            (None, Some(Doubt::Trash(pin))) => self.can_have_removed_content(peer).await?.then_some(pin),
+            (None, None) => None,
+        })
+    }
+
+    /// Walks until a pin needs a block below its root that this member can have, and that no staying one has.
+    pub(super) async fn needing_block_of(
+        &self,
+        peer: PeerId,
+        walk: &mut SharedWalk,
+    ) -> Result<Option<Cid>, ClusterError> {
         let daemon_of = |peer: &PeerId| self.parts.monitor.latest_ping(peer).ipfs_id.unwrap_or(*peer);
         let mut staying = &self.storing_members().await? - &self.roster.draining();
         staying.retain(|other| daemon_of(other) != daemon_of(&peer));
         let mut staying = Stores::new(&self.census, staying).reading_leaves();
         let mut leaving = Stores::new(&self.census, [peer]);
-        let mut walk = self.walk_scattered().await?;
         while let Some(mut blocks) = walk.next().await? {
             let mut there = leaving.ask(&Vec::from_iter(blocks.iter().map(|block| block.cid))).await.into_iter();
             blocks.retain(|_| there.next() != Some(StoredLinks::Absent));
@@ -45,10 +61,7 @@ impl MainCluster {
                 return Ok(Some(blocks[only_there].pin));
             }
         }
-        match walk.unexplored() {
-            Some(pin) if self.can_have_removed_content(peer).await? => Ok(Some(pin)),
-            _ => Ok(None),
-        }
+        Ok(None)
     }
 
     /// Whether a peer can have what a collection would keep if it were in doubt.
@@ -58,7 +71,7 @@ impl MainCluster {
         }
         let mut pages = Arc::clone(&self.feed).removed_cids(true);
         while let Some(mut removed) = pages.try_next().await? {
-            blocking(|| removed.retain(|cid| self.state.contains(cid) != Ok(true)));
+            blocking(|| removed.retain(|cid| !matches!(self.state.get(cid), Ok(Some(pin)) if pin.max_depth != 0)));
             for cid in removed {
                 if self.ask_for(peer, Fact::Block(cid)).await != Some(false) {
                     return Ok(true);
@@ -94,11 +107,5 @@ impl MainCluster {
         let mut members = &self.all_members().await? | &self.roster.missing().await?;
         members.retain(|peer| self.health.matters(peer).unwrap_or(true));
         Ok(members)
-    }
-
-    /// Members need not tell a follower what they have.
-    async fn is_trusted_by_any(&self, members: &BTreeSet<PeerId>) -> bool {
-        let ask = |peer: &PeerId| self.ask_for(*peer, Fact::Record(HAS_USERS.into()));
-        join_all(members.iter().map(ask)).await.iter().any(Option::is_some)
     }
 }

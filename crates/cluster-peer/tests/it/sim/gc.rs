@@ -264,6 +264,10 @@ fn sim_a_holder_that_is_down_does_not_make_a_version_count_as_complete() {
 
     world.replace("ann", 2, 3).expect("replaced");
 
+    world.cluster.run(60);
+    world.cluster.ask(0, |c| async move { c.repo_gc_local().await }).expect_err("the holder can have the new root");
+    world.cluster.change(1, super::peer::Peer::start);
+    world.cluster.run(30);
     assert_eq!(world.kept(), [true, true]);
 }
 

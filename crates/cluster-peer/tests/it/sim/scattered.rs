@@ -74,19 +74,23 @@ fn a_collection_keeps_just_what_a_pin_without_a_copy_reaches_through_other_membe
 #[test]
 fn a_collection_keeps_the_trash_or_refuses_while_a_member_cannot_say_what_a_pin_needs() {
     let (mut cluster, _) = with_unfinished_folder();
+    let is_refused = |cluster: &Cluster| kept(cluster).is_err_and(|error| error.to_string().contains("has no copy"));
     cluster.peers[2].daemon.set_down(true);
-    assert_eq!(kept(&cluster), Ok(vec![cid(1), cid(2)]));
-    cluster.crash(2);
+    assert!(is_refused(&cluster));
+
+    cluster.peers[2].daemon.set_down(false);
+    cluster.peers[1].daemon.world().unpinnable.clear();
+    cluster.run(900);
+    cluster.crash(1);
     cluster.run(120);
-    assert_eq!(kept(&cluster), Ok(vec![cid(1), cid(2)]));
+    assert_eq!(kept(&cluster), Ok(vec![cid(1), cid(2)]), "it was complete");
 
     for retention in ["0s", "168h"] {
         keep_trash_for(&cluster, retention);
-        assert!(kept(&cluster).is_err_and(|error| error.to_string().contains("has no copy")), "{retention}");
+        assert!(is_refused(&cluster), "{retention}");
     }
 
-    cluster.peers[2].daemon.set_down(false);
-    cluster.change(2, Peer::start);
+    cluster.change(1, Peer::start);
     cluster.run(120);
     assert_eq!(kept(&cluster), Ok(vec![]));
 }
@@ -103,4 +107,17 @@ fn a_drain_waits_until_another_member_has_the_blocks_that_a_pin_without_a_copy_r
     cluster.peers[1].daemon.set_down(false);
     cluster.peers[1].daemon.world().blocks.insert(cid(1), Default::default());
     assert_eq!(drain(&cluster), DrainState::Drained);
+}
+
+#[test]
+fn a_stopped_peer_can_have_the_only_copy_of_a_block_that_a_pin_of_another_one_needs() {
+    let (mut cluster, blocks) = with_unfinished_folder();
+    blocks.iter().for_each(|block| store(&cluster, 1, block));
+    let stopped = cluster.id(0);
+    cluster.crash(0);
+    cluster.run(120);
+
+    let progress = cluster.ask(1, move |c| async move { c.peer_drain(stopped, None).await }).expect("an answer");
+
+    assert_eq!(progress.only_copies, 1);
 }
