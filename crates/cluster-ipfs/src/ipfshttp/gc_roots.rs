@@ -4,7 +4,7 @@
 
 use super::links::{plain_links, with_codec};
 use super::pins::cid_of_pin;
-use super::verify::{Stored, walk};
+use super::verify::{HIDDEN, Stored, walk};
 use super::{COLLECT, IpfsHttp, stat_call};
 use bytes::Bytes;
 use cluster_component::PageStream;
@@ -41,7 +41,7 @@ impl IpfsHttp {
         while let Some(page) = roots.try_next().await? {
             let stored = stream::iter(page).map(|cid| self.if_stored(cid)).buffered(LOOKUPS_AT_ONCE);
             for cid in stored.try_collect::<Vec<_>>().await?.into_iter().flatten() {
-                if self.check_links(cid, &checked).await? {
+                if self.check_links(cid, false, &checked).await? {
                     self.add_link(&mut links, cid).await?;
                 } else {
                     self.link_each_block(&mut links, cid).await?;
@@ -92,13 +92,13 @@ impl IpfsHttp {
         }
         stream::iter(roots)
             .map(Ok)
-            .try_for_each_concurrent(LOOKUPS_AT_ONCE, |root| self.check_links(root, &checked).map_ok(drop))
+            .try_for_each_concurrent(LOOKUPS_AT_ONCE, |root| self.check_links(root, true, &checked).map_ok(drop))
             .await
     }
 
     /// The daemon does not hash the blocks whose links it follows. If a damaged one can be parsed, as an empty file can, it
     /// collects the good ones below it. It refuses by itself if one is missing. Returns whether it can decode all of them for sure.
-    async fn check_links(&self, root: Cid, checked: &Checked) -> Result<bool, ConnectorError> {
+    async fn check_links(&self, root: Cid, is_pinned: bool, checked: &Checked) -> Result<bool, ConnectorError> {
         let is_plain = &AtomicBool::new(true);
         let read = |cid: Cid| async move {
             if cid.codec() == dag::RAW {
@@ -112,6 +112,14 @@ impl IpfsHttp {
                          can look like garbage: repair it with `ipfs-cluster-ctl verify --all`, or unpin it"
                     )))
                 }
+                Ok(Stored::Hidden) => Err(ConnectorError::Refused(format!(
+                    "nothing was collected, because damage would make good blocks look like garbage, and {HIDDEN}"
+                ))),
+                Err(error) if error.is_blocked() && is_pinned => Err(ConnectorError::Refused(format!(
+                    "nothing was collected, because the block {cid} of the pin {root} cannot be checked: remove it from the \
+                     denylist of the IPFS daemon, unpin that pin, and add the rule again"
+                ))),
+                // The daemon says this also of a block that it has never had.
                 Err(error) if error.is_blocked() => Ok(Stored::Hidden),
                 Ok(Stored::Good(data) | Stored::Unchecked(data)) if plain_links(&cid, &data).is_none() => {
                     is_plain.store(false, Ordering::Relaxed);

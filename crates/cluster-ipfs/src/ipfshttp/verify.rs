@@ -21,7 +21,7 @@ const READS_AT_ONCE: usize = 8;
 /// Blocks of this size are hashed without holding up the other tasks of the thread.
 const LARGE_BYTES: usize = 512 << 10;
 
-const HIDDEN: &str =
+pub(super) const HIDDEN: &str =
     "the IPFS daemon does not let this peer read blocks: allow /api/v0/block/get there, or at its proxy";
 
 /// The commands that show whether a copy still exists, with arguments for which they read nothing: the CID is empty.
