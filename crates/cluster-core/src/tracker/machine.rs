@@ -527,6 +527,8 @@ impl Step<'_> {
         let place = before.as_ref().filter(|row| row.status == status).and_then(|row| row.waiting);
         let waiting = place.filter(|(old, _)| *old == class).or_else(|| Some((class, self.due())));
         let (size, checked) = before.as_ref().map_or((None, None), |row| (row.size, row.checked));
+        // A copy that was on its way out counts again like a new one.
+        let checked = checked.filter(|_| !is_pin(status) || before.as_ref().is_some_and(|row| is_pin(row.status)));
         Some(Row { status, since: self.now, attempts, waiting, size, checked, error: String::new() })
     }
 

@@ -48,7 +48,7 @@ impl MainCluster {
         Ok(reports)
     }
 
-    /// Asks the peers that should hold a pin or its parts.
+    /// Asks the peers that should hold a pin or its parts, and those that keep a copy for them.
     async fn plan_check(&self, cid: Cid) -> Result<Plan, ClusterError> {
         let pin = self.stored_pin(cid).await?.ok_or(ClusterError::NotPinned)?;
         let (pins, mut reports) = match Whole::of(&pin) {
@@ -56,10 +56,13 @@ impl MainCluster {
             None => (vec![pin], Vec::new()),
         };
         let members = self.all_members().await?;
+        let mut present = self.roster.present().await?;
+        let survey = self.census.quick_survey(&mut present, &Vec::from_iter(pins.iter().map(|pin| pin.cid))).await;
         let mut orders = Orders::new();
         for pin in pins {
             reports.extend(self.unplaced_report(&pin));
-            let holders = if pin.is_everywhere() { members.iter().copied().collect() } else { pin.allocations };
+            let mut holders = if pin.is_everywhere() { members.clone() } else { BTreeSet::from_iter(pin.allocations) };
+            holders.extend(survey.of(&pin.cid).iter().filter(|copy| copy.state.is_kept()).map(|copy| copy.peer));
             holders.into_iter().for_each(|peer| orders.entry(peer).or_default().push(pin.cid));
         }
         Ok((orders, stream::iter([Ok(reports)]).boxed()))

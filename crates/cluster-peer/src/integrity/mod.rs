@@ -41,6 +41,11 @@ pub(crate) trait Index: Send + Sync {
 
     fn row(&self, cid: &Cid) -> Result<Option<Row>, StoreError>;
 
+    /// Whether this peer should hold a pin, or can still keep a copy for its holders.
+    fn can_have(&self, pin: &Pin) -> bool {
+        self.is_own(pin) || self.row(&pin.cid).map_or(true, |row| row.is_some_and(|row| row.is_surplus()))
+    }
+
     /// Whether every pin has its row.
     fn is_complete(&self) -> bool;
 

@@ -247,7 +247,8 @@ impl Integrity {
     /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is
     /// down.
     async fn scrub_pin(&self, listed: &Pin, pace: &Pace, reading: &Reading) -> Result<Option<u64>, ClusterError> {
-        if !self.index()?.is_own(listed) {
+        let index = self.index()?;
+        if !blocking(|| index.can_have(listed)) {
             return Ok(None);
         }
         pace(COPY_BYTES).await;
@@ -272,14 +273,17 @@ impl Integrity {
         Ok(None)
     }
 
-    /// Returns a pin if this peer should hold it and has pinned it. A damaged copy is left to its repair, which ends
+    /// Returns a pin if this peer should hold it or keeps it, and has pinned it. A damaged copy is left to its repair, which ends
     /// with a check.
     pub(super) async fn pin_with_copy(&self, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
-        let (Some(pin), row) = self.own_pin_and_row(*cid).await? else { return Ok(None) };
+        let (own, row) = self.own_pin_and_row(*cid).await?;
+        let is_kept = own.is_none() && row.as_ref().is_some_and(|row| row.is_surplus()) && !self.is_marked(cid)?;
+        let Some(pin) = (if is_kept { blocking(|| self.state.get(cid))? } else { own }) else { return Ok(None) };
         let has_counted =
             row.as_ref().is_some_and(|row| (row.size.is_some() || row.checked.is_some()) && !row.is_damaged());
         let is_held = async || self.connector.pin_ls_cid(&pin).await.map(|held| held.satisfies(pin.max_depth));
         let has_copy = match row.map(|row| row.status) {
+            _ if is_kept => is_held().await.unwrap_or(true),
             Some(TrackerStatus::PINNED) => true,
             // A pin is also queued after each of its changes, and that attempt can fail. It counts again without a check.
             _ if has_counted => is_held().await.unwrap_or(true),

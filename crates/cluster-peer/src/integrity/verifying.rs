@@ -11,7 +11,7 @@ use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::machine::Event;
 use cluster_core::tracker::row::Row;
-use cluster_types::integrity::{CheckResult, CopyCheck, DAMAGED};
+use cluster_types::integrity::{CheckResult, CopyCheck, DAMAGED, KEPT_DAMAGED};
 use cluster_types::{Cid, TrackerStatus};
 use futures::channel::mpsc::{Sender, channel};
 use futures::{FutureExt, SinkExt, StreamExt, TryStreamExt, stream};
@@ -121,14 +121,14 @@ impl Integrity {
         self.await_repairs(repairs, &mut reports).await
     }
 
-    /// These CIDs, or if there are none, those of all pins that this peer should hold.
+    /// These CIDs, or if there are none, those of all pins that this peer should hold or keeps.
     fn own_pins(&self, index: Arc<dyn Index>, cids: Vec<Cid>) -> stream::BoxStream<'static, Result<Cid, TrackerError>> {
         if !cids.is_empty() {
             return stream::iter(cids).map(Ok).boxed();
         }
         let pages = Arc::clone(&self.state).list().map_ok(move |page| {
-            let own = page.iter().filter(|pin| index.is_own(pin));
-            stream::iter(own.map(|pin| Ok(pin.cid)).collect::<Vec<_>>())
+            let own = page.iter().filter(|pin| index.can_have(pin));
+            stream::iter(blocking(|| own.map(|pin| Ok(pin.cid)).collect::<Vec<_>>()))
         });
         pages.map_err(TrackerError::from).try_flatten().boxed()
     }
@@ -140,6 +140,11 @@ impl Integrity {
             let _turn = self.verifying.acquire().await;
             return Ok(match self.check(&pin, &reading).await {
                 Ok(Some(found)) if found.is_whole() => report(CheckResult::Whole, found.bytes, String::new()),
+                // A kept copy is not repaired. Without a mark, it was given up meanwhile.
+                Ok(Some(found)) if !self.index()?.is_own(&pin) => match self.is_marked(&cid)? {
+                    true => report(CheckResult::Damaged, found.bytes, format!("{KEPT_DAMAGED}: {}", describe(&found))),
+                    false => None,
+                },
                 Ok(Some(found)) => {
                     report(CheckResult::Repairing, found.bytes, format!("{DAMAGED}: {}", describe(&found)))
                 }

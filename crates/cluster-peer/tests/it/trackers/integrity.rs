@@ -405,3 +405,32 @@ async fn the_check_of_a_direct_pin_does_not_count_for_a_recursive_one_that_the_d
         assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
     }
 }
+
+#[tokio::test]
+async fn a_kept_copy_is_read_by_a_search_for_damage_by_verify_and_when_its_pin_returns() {
+    for occasion in ["search", "verify", "return"] {
+        let (mut world, is_elsewhere) = holding(0).await;
+        world.others = answering(CopyState::Silent);
+        world.daemon.world().pins_unhashed = true;
+        let (_, tasks) = world.start(on_disk).await;
+        for version in [pin(0, "p"), elsewhere(0)] {
+            world.consensus.log_pin(version).await.expect("pinned");
+            pass(&world, 2).await;
+        }
+        tasks.stop().await;
+        is_elsewhere.store(false, Ordering::SeqCst);
+        world.daemon.corrupt(cid(0));
+        if occasion == "search" {
+            cluster_peer::known_damage::note_forgotten(&*world.store).expect("noted");
+        }
+        let (tracker, _tasks) = world.start(on_disk).await;
+
+        let _reports = (occasion == "verify").then(|| Arc::clone(&tracker).verify(Vec::new()));
+        if occasion == "return" {
+            world.consensus.log_pin(pin(0, "p")).await.expect("pinned");
+        }
+        pass(&world, 60).await;
+
+        assert!(tracker.status(&cid(0)).await.status.error.contains("is damaged"), "{occasion}");
+    }
+}
