@@ -185,6 +185,8 @@ impl Health {
     fn count_incomplete(&self, copies: &mut Copies, mut it: Incomplete, survey: &Tally) -> Result<(), ClusterError> {
         let surveyed = survey.of(&it.pin.cid);
         it.is_new &= surveyed.iter().all(|copy| copy.state != CopyState::KeptDamaged);
+        // Content has a size once a holder has had it. Its progress can be that of the blocks that are left.
+        it.is_arriving &= known::size(&*self.state, &it.pin)?.is_none();
         if !(it.is_new && it.is_arriving) {
             let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
             let has_never_arrived = found == 0 && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;

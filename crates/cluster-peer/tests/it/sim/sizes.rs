@@ -173,3 +173,16 @@ fn a_check_finds_a_copy_missing_that_is_fetched_while_no_peer_has_the_content() 
 
     assert_eq!(results(), [1, 0]);
 }
+
+#[test]
+fn a_young_pin_that_has_lost_its_copy_is_not_ok_by_the_progress_of_its_next_attempt() {
+    for cluster in clusters() {
+        cluster.pin_at(0, 1, cluster.id(1));
+        cluster.run(30);
+        cluster.peers[1].daemon.hold(cid(1));
+        cluster.peers[1].daemon.replace();
+        cluster.run(30);
+
+        assert_ne!(cluster.verdict().0, Condition::Ok);
+    }
+}
