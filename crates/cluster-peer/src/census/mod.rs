@@ -8,9 +8,10 @@ mod versions;
 use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcErrorKind, Target};
+use cluster_core::allocate::facts::Facts;
 use cluster_core::pinset::leaving::{is_worth_checking, may_leave};
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
-use cluster_types::{Cid, PeerId, Pin};
+use cluster_types::{Cid, PeerId, Pin, Placement};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,6 +158,22 @@ impl Census {
     pub(crate) async fn quick_survey(&self, peers: &mut BTreeSet<PeerId>, cids: &[Cid]) -> Tally {
         peers.retain(|peer| !self.rpc.is_silent(peer));
         self.survey(peers, cids).await
+    }
+
+    /// Those of these pins that need a copy, unless the first of their holders that are up reports one. Its list of the pins that it
+    /// lacks would be no proof: that omits those which it has not received, or cannot make durable.
+    pub(crate) async fn lacking_at_first_holder(&self, facts: &Facts, mut pins: Vec<Pin>) -> Vec<Pin> {
+        let mut asked = Asked::new();
+        pins.retain(|pin| {
+            let Some(placement) = Placement::of(pin) else { return false };
+            if let Some(first) = facts.holders(&placement).into_iter().find(|peer| !self.rpc.is_silent(peer)) {
+                asked.entry(first).or_default().push(pin.cid);
+            }
+            true
+        });
+        let tally = self.take(Question::Status, asked).await;
+        pins.retain(|pin| tally.count(&pin.cid, Counting::Readable) == 0);
+        pins
     }
 
     /// Those of these pins of which none of these peers reports a copy.

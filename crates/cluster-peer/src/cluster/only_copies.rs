@@ -4,18 +4,14 @@ use super::MainCluster;
 use super::readiness::LACKS_PINSET;
 use super::scattered::SCATTERED;
 use crate::usage::known;
+use cluster_component::PAGE_MAX;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_component::{PAGE_MAX, PageStream};
-use cluster_core::allocate::facts::Facts;
 use cluster_types::copies::Counting;
 use cluster_types::drain::count_waiting;
-use cluster_types::health::PinsetState;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
-use futures::future::join_all;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use std::collections::BTreeSet;
-use std::future::ready;
 use std::sync::Arc;
 
 impl MainCluster {
@@ -33,9 +29,12 @@ impl MainCluster {
         facts.members.retain(|member, _| others.contains(member));
         let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
         let replacements = self.replacements()?;
-        let mut pages = self.lacking_at_first_holder(&facts).await;
+        let mut is_any_lacking = self.state.placements()?.keys().any(|at| facts.copies(at) == 0);
+        let mut pages = Arc::clone(&self.state).list();
         while let Some(mut page) = pages.try_next().await? {
-            page.retain(|pin| can_keep || Placement::of(pin).is_some_and(|at| is_its(&at)));
+            page.retain(|pin| Placement::of(pin).is_some_and(|at| (can_keep || is_its(&at)) && facts.copies(&at) > 0));
+            let mut page = self.census.lacking_at_first_holder(&facts, page).await;
+            is_any_lacking |= !page.is_empty();
             let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;
             page.retain(|pin| survey.count(&pin.cid, Counting::Readable) == 0);
             let can_be_there = |pin: &&Pin| {
@@ -45,31 +44,10 @@ impl MainCluster {
             };
             count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
         }
-        if count == 0 && can_keep && !self.pins_without_copy().await?.try_all(|page| ready(page.is_empty())).await? {
+        if count == 0 && can_keep && is_any_lacking {
             count = self.needing_block_of(peer, &mut self.walk_scattered().await?).await?.is_some().into();
         }
         Ok(count)
-    }
-
-    /// The pins that the first of their holders among these members can lack. A pin without a copy is lacking at all of them.
-    pub(super) async fn lacking_at_first_holder(&self, facts: &Facts) -> PageStream<Pin, ClusterError> {
-        let states = join_all(facts.up().map(|peer| self.health.compare_pinset(*peer))).await;
-        let members = Vec::from_iter(facts.up().copied().zip(states));
-        let planner = Arc::clone(&self.planner);
-        let facts = Arc::new(facts.clone());
-        let lacking_at = move |(peer, state)| {
-            // A peer does not list the pins that it has not received.
-            let pages = match state {
-                PinsetState::Same => Arc::clone(&planner).lacking_at(peer),
-                _ => planner.wanted_at(peer),
-            };
-            let facts = Arc::clone(&facts);
-            pages.map_ok(move |mut page| {
-                page.retain(|pin| Placement::of(pin).is_some_and(|at| facts.holders(&at).first() == Some(&peer)));
-                page
-            })
-        };
-        stream::iter(members).flat_map(lacking_at).boxed()
     }
 
     /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster

@@ -81,25 +81,25 @@ impl MainCluster {
         Ok(!self.feed.has_recent_removals().await?)
     }
 
-    /// The pins of which no peer that answers has a copy.
+    /// The pins of which no peer that answers has a copy. This reads the whole pinset.
     pub(super) async fn pins_without_copy(&self) -> Result<PageStream<Pin, ClusterError>, ClusterError> {
         let mut facts = self.roster.facts_of_present().await?;
         facts.members.retain(|peer, _| self.health.matters(peer).unwrap_or(true));
-        let lacking = self.lacking_at_first_holder(&facts).await;
-        let unheld = self.planner.placed(Arc::new(move |at| facts.copies(at) == 0)).err_into();
         let census = self.census.clone();
         let present = self.roster.present().await?;
-        let without_copy = move |mut pins: Vec<Pin>| {
+        let without_copy = move |pins: Vec<Pin>| {
             let census = census.clone();
             let present = present.clone();
+            let facts = facts.clone();
             async move {
+                let mut pins = census.lacking_at_first_holder(&facts, pins).await;
                 let cids = census.without_copy(present, pins.iter().map(|pin| pin.cid).collect()).await;
                 let cids = BTreeSet::from_iter(cids);
                 pins.retain(|pin| cids.contains(&pin.cid));
                 Ok(pins)
             }
         };
-        Ok(lacking.chain(unheld).and_then(without_copy).boxed())
+        Ok(Arc::clone(&self.state).list().err_into().and_then(without_copy).boxed())
     }
 
     /// The members on which the cluster relies, also those that are down.

@@ -7,6 +7,7 @@ use super::raft::founded_by;
 use cluster_component::component::{GcRoots as _, Members as _, Pins as _, SharedSettings as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
+use cluster_testkit::disk::DiskFault;
 use cluster_types::{Cid, DrainOrder, DrainState, Pin, PinOptions};
 use futures::TryStreamExt;
 
@@ -120,4 +121,18 @@ fn a_stopped_peer_can_have_the_only_copy_of_a_block_that_a_pin_of_another_one_ne
     let progress = cluster.ask(1, move |c| async move { c.peer_drain(stopped, None).await }).expect("an answer");
 
     assert_eq!(progress.only_copies, 1);
+}
+
+#[test]
+fn a_holder_that_cannot_make_a_pin_durable_has_no_copy_of_it() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    let folder = folder_of(cid(1));
+    store(&cluster, 2, &folder);
+    cluster.peers[0].daemon.world().blocks.insert(cid(1), Default::default());
+    cluster.change(1, |peer, ground| peer.set_disk(Some(DiskFault::FailingSyncs), ground));
+    let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(folder.cid, PinOptions::default()) };
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    cluster.run(5);
+
+    assert_eq!(kept(&cluster), Ok(vec![cid(1)]));
 }
