@@ -33,7 +33,7 @@ impl MainCluster {
             let is_behind = self.can_lack_changes().await;
             let removed = Arc::clone(&self).needed_without_pin(is_behind);
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
-            let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me()).chain(self.unheld().await);
+            let lacking = self.planner.lacking_here().chain(self.unheld().await);
             let lacking = lacking
                 .map_ok(move |pins| pins.iter().map(|pin| pin.cid).filter(|cid| !given_up.contains(cid)).collect());
             let former = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {

@@ -15,7 +15,6 @@ use cluster_types::store::Batch;
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinOptions, PinType};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Without a collection, a mark stays for this time. The record of a replacement can arrive after its unpin.
@@ -77,7 +76,7 @@ impl MainCluster {
         let replacements = self.replacements()?;
         let mut successors = BTreeSet::from_iter(replacements.successors());
         // Restores, imports and followers have no records.
-        let mut lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
+        let mut lacking = self.planner.lacking_here();
         let has_marks = !blocking(|| ended::page(&*self.parts.store, None, 1))?.is_empty();
         while has_marks && let Some(pins) = lacking.try_next().await? {
             successors.extend(pins.iter().filter(|pin| pin.options.pin_update.is_some()).map(|pin| pin.cid));
@@ -116,7 +115,7 @@ impl MainCluster {
     }
 
     async fn orphans_of_own_pins(&self) -> Result<Option<Orphans>, ClusterError> {
-        let mut pages = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
+        let mut pages = self.planner.lacking_here();
         while let Some(pins) = pages.try_next().await? {
             if let Some(found) = self.orphans_among(pins).await? {
                 return Ok(Some(found));
