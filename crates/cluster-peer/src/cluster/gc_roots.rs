@@ -96,7 +96,8 @@ impl MainCluster {
             return Ok(stream::empty().boxed());
         }
         if let Some(doubt) = &doubt {
-            if !self.feed.has_recent_removals().await? {
+            // What a cleanup or an import has removed stays by a list of its own.
+            if !self.feed.has_recent_removals().await? && blocking(|| former::since(&*self.parts.store))?.is_none() {
                 return Err(ClusterError::Invalid(format!("the trash lacks removals of the last day, and {doubt}")));
             }
             tracing::warn!("the content of the trash stays, because {doubt}");
