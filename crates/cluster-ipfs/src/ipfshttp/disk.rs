@@ -55,6 +55,10 @@ impl Probe {
         keep_latest(&mut roots.found);
     }
 
+    pub(super) async fn has_failed(&self) -> bool {
+        *self.has_failed.lock().await
+    }
+
     fn all(&self) -> Vec<Root> {
         let roots = self.roots.lock();
         [&roots.found[..], &roots.new].concat()

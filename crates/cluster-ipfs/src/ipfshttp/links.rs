@@ -27,7 +27,8 @@ impl IpfsHttp {
                 Some(links) => StoredLinks::Stored(links),
                 None => self.decoded_links(cid).await?,
             },
-            Stored::Missing => StoredLinks::Absent,
+            // The daemon says the same while its disk is away.
+            Stored::Missing if !self.probe.has_failed().await => StoredLinks::Absent,
             Stored::Hidden | Stored::Unsupported if !self.has_block(&cid).await? => StoredLinks::Absent,
             _ => StoredLinks::Unknown,
         })
