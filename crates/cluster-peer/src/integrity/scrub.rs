@@ -16,6 +16,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
+use cluster_types::copies::CopyState;
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Cid, Pin, ScrubProgress, Timestamp, TrackerStatus};
 use futures::FutureExt;
@@ -282,8 +283,10 @@ impl Integrity {
         let has_counted =
             row.as_ref().is_some_and(|row| (row.size.is_some() || row.checked.is_some()) && !row.is_damaged());
         let is_held = async || self.connector.pin_ls_cid(&pin).await.map(|held| held.satisfies(pin.max_depth));
+        // It counts as readable, so a check must also find that the daemon has lost it.
+        let counts_as_kept = row.as_ref().is_some_and(|row| CopyState::of(row.status, &row.error).is_kept());
         let has_copy = match row.map(|row| row.status) {
-            _ if is_kept => is_held().await.unwrap_or(true),
+            _ if is_kept => counts_as_kept || is_held().await.unwrap_or(true),
             Some(TrackerStatus::PINNED) => true,
             // A pin is also queued after each of its changes, and that attempt can fail. It counts again without a check.
             _ if has_counted => is_held().await.unwrap_or(true),
