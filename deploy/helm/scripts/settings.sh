@@ -10,5 +10,15 @@ until ipfs-cluster-ctl --timeout 30 config ls >/dev/null; do
     fi
     sleep 2
 done
-[ $# = 0 ] || ipfs-cluster-ctl config set "$@"
-for url in ${DENYLISTS:-}; do ipfs-cluster-ctl deny add --subscribe "$url"; done
+
+# A peer that has just started answers before it takes changes: it must have the pinset of the members first.
+change() {
+    for pause in 1 2 4 8 16; do
+        ipfs-cluster-ctl "$@" && return
+        sleep "$pause"
+    done
+    ipfs-cluster-ctl "$@"
+}
+
+[ $# = 0 ] || change config set "$@"
+for url in ${DENYLISTS:-}; do change deny add --subscribe "$url"; done
