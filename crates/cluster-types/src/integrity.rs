@@ -32,6 +32,8 @@ pub enum StoredLinks {
     Stored(Vec<Cid>),
     /// Nothing.
     Absent,
+    /// It finds no such block or does not say, and waiting would bring no proof that it has none.
+    Unproven,
     /// It can have the block, and cannot read it.
     Unknown,
 }

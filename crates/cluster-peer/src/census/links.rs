@@ -67,8 +67,13 @@ impl Stores {
                 *answers = said.len() == open.len();
             }
             said.resize(open.len(), StoredLinks::Unknown);
-            for (at, links) in open.into_iter().zip(said).filter(|(_, links)| *links != StoredLinks::Absent) {
-                found[at] = links;
+            for (at, links) in open.into_iter().zip(said) {
+                if !matches!(
+                    (&found[at], &links),
+                    (_, StoredLinks::Absent) | (StoredLinks::Unknown, StoredLinks::Unproven)
+                ) {
+                    found[at] = links;
+                }
             }
         }
     }
@@ -92,8 +97,13 @@ impl Census {
         let mut pages = self.rpc.stream::<IPFSConnector::Links>(Target::Peer(peer), request);
         let mut said = Vec::new();
         while said.len() <= count
-            && let Some(Some(Ok(page))) = in_time(&*self.clock, CALL_TIMEOUT, pages.next()).await
+            && let Some(Some(page)) = in_time(&*self.clock, CALL_TIMEOUT, pages.next()).await
         {
+            let page = match page {
+                Ok(page) => page,
+                Err(error) if error.is_unknown_call() => return vec![StoredLinks::Unproven; count],
+                Err(_) => break,
+            };
             said.extend(page.into_iter().map(|answer| match answer {
                 StoredLinks::Stored(links) if links.len() > *room => StoredLinks::Unknown,
                 StoredLinks::Stored(links) => {
@@ -119,10 +129,17 @@ pub(crate) struct Needed {
     was_complete: bool,
 }
 
+/// All of a needed block that decides what a walk finds below it.
+type Visit = (Cid, Option<u32>, bool);
+
 impl Needed {
     fn root(pin: &Pin, state: &dyn StateRead) -> Self {
         let was_complete = matches!(known::record(state, pin), Ok(Some(_)));
         Self { cid: pin.cid, pin: pin.cid, lacks_parent: false, depth: u32::try_from(pin.max_depth).ok(), was_complete }
+    }
+
+    fn visit(&self) -> Visit {
+        (self.cid, self.depth, self.was_complete)
     }
 
     fn can_have_links(&self) -> bool {
@@ -140,26 +157,18 @@ pub(crate) struct SharedWalk {
     own: Stores,
     others: Stores,
     waiting: Vec<Needed>,
-    followed: BTreeSet<(Cid, Option<u32>)>,
-    does_any_withhold: bool,
+    followed: BTreeSet<Visit>,
     doubt: Option<Doubt>,
 }
 
 impl SharedWalk {
-    /// `does_any_withhold`: there are more peers than `others`, which cannot be asked.
-    pub(crate) fn new(
-        census: &Census,
-        others: BTreeSet<PeerId>,
-        does_any_withhold: bool,
-        pins: PageStream<Pin, ClusterError>,
-    ) -> Self {
+    pub(crate) fn new(census: &Census, others: BTreeSet<PeerId>, pins: PageStream<Pin, ClusterError>) -> Self {
         Self {
             pins: pins.fuse().boxed(),
             own: Stores::new(census, [census.rpc.me()]),
             others: Stores::new(census, others),
             waiting: Vec::new(),
             followed: BTreeSet::new(),
-            does_any_withhold,
             doubt: None,
         }
     }
@@ -172,7 +181,7 @@ impl SharedWalk {
         }
         let mut step = self.waiting.split_off(self.waiting.len().saturating_sub(BLOCKS_AT_ONCE));
         let can_lead_on = |block: &&Needed| block.is_root() || block.can_have_links();
-        let is_new = |block: &&Needed| !self.followed.contains(&(block.cid, block.depth));
+        let is_new = |block: &&Needed| !self.followed.contains(&block.visit());
         let asked = Vec::from_iter(step.iter().filter(can_lead_on).filter(is_new).copied());
         let cids = Vec::from_iter(asked.iter().map(|block| block.cid));
         let mut found = self.own.ask(&cids).await;
@@ -184,7 +193,8 @@ impl SharedWalk {
                     self.follow(block, links, is_here);
                     None
                 }
-                StoredLinks::Absent => self.does_any_withhold.then_some(Doubt::Trash(block.pin)),
+                StoredLinks::Absent => None,
+                StoredLinks::Unproven => Some(Doubt::Trash(block.pin)),
                 _ if block.was_complete || !block.can_have_links() => Some(Doubt::Trash(block.pin)),
                 _ => Some(Doubt::Anything(block.pin)),
             };
@@ -200,7 +210,7 @@ impl SharedWalk {
     }
 
     fn follow(&mut self, parent: Needed, links: Vec<Cid>, is_here: bool) {
-        if links.is_empty() || parent.depth == Some(0) || !self.followed.insert((parent.cid, parent.depth)) {
+        if links.is_empty() || parent.depth == Some(0) || !self.followed.insert(parent.visit()) {
             return;
         }
         let depth = parent.depth.map(|depth| depth - 1);

@@ -23,13 +23,11 @@ impl MainCluster {
     pub(super) async fn walk_scattered(&self) -> Result<SharedWalk, ClusterError> {
         let mut others = self.storing_members().await?;
         others.remove(&self.parts.rpc.me());
-        let withholds = join_all(others.iter().map(|peer| self.census.withholds_links(*peer))).await;
-        let does_any_withhold = withholds.contains(&true);
+        let withhold = || join_all(others.iter().map(|peer| self.census.withholds_links(*peer)));
         // Alone, this peer has all parents of the blocks that a pin can reach. Members need not tell a follower what they have.
-        let is_futile = others.is_empty() || self.config.follower_mode && does_any_withhold;
+        let is_futile = others.is_empty() || self.config.follower_mode && withhold().await.contains(&true);
         let pins = if is_futile { stream::empty().boxed() } else { self.pins_without_copy().await? };
-        let asked = others.into_iter().zip(withholds).filter_map(|(peer, withholds)| (!withholds).then_some(peer));
-        Ok(SharedWalk::new(&self.census, asked.collect(), does_any_withhold, pins))
+        Ok(SharedWalk::new(&self.census, others, pins))
     }
 
     /// A pin without a copy that can need a block which only this member has.
