@@ -1,4 +1,4 @@
-//! Tries the disk of the daemon for a health report. Kubo keeps its pins and its blocks apart, starts without the latter, and answers all other
+//! Tries the disk of the daemon for a health report, and before a block counts as absent. Kubo keeps its pins and its blocks apart, starts without the latter, and answers all other
 //! questions while their disk hangs or is not mounted.
 //!
 //! A disk that is empty, or in an older state, lacks the roots that were pinned last. So these are read, and one is replaced
@@ -10,6 +10,7 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How many pins of each type are listed for a sample.
 const LISTED_MAX: usize = 100;
@@ -28,8 +29,21 @@ struct Root {
 #[derive(Default)]
 pub(super) struct Probe {
     roots: Mutex<Roots>,
-    /// Whether the last attempt has failed. Held during one.
-    has_failed: tokio::sync::Mutex<bool>,
+    /// How many attempts have begun.
+    attempts: AtomicU64,
+    /// The number of the last finished attempt, and its result. Held during an attempt.
+    last: tokio::sync::Mutex<(u64, Disk)>,
+}
+
+/// What an attempt has shown.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Disk {
+    /// Nothing: the daemon has no pin whose root this peer can read.
+    #[default]
+    Untried,
+    Present,
+    /// It cannot read the root of this pin.
+    Lacks(Cid),
 }
 
 /// The oldest first.
@@ -55,10 +69,6 @@ impl Probe {
         keep_latest(&mut roots.found);
     }
 
-    pub(super) async fn has_failed(&self) -> bool {
-        *self.has_failed.lock().await
-    }
-
     fn all(&self) -> Vec<Root> {
         let roots = self.roots.lock();
         [&roots.found[..], &roots.new].concat()
@@ -66,24 +76,41 @@ impl Probe {
 }
 
 impl IpfsHttp {
-    /// Reads the roots, and has all copies checked when that begins to fail. It does not return while the disk hangs.
     pub(super) async fn disk_warning(&self) -> Result<Option<String>, ConnectorError> {
-        let mut has_failed = self.probe.has_failed.lock().await;
+        let Disk::Lacks(root) = self.try_disk().await? else { return Ok(None) };
+        Ok(Some(format!(
+            "the IPFS daemon cannot read the root of its pin {root}: before you unpin anything, check that its disk is \
+             mounted, and restart it, because it remembers missing blocks"
+        )))
+    }
+
+    /// Reads the roots, and has all copies checked when that begins to fail. It does not return while the disk hangs. Callers
+    /// share an attempt that has begun after their calls.
+    pub(super) async fn try_disk(&self) -> Result<Disk, ConnectorError> {
+        let begun_before = self.probe.attempts.load(Ordering::SeqCst);
+        let mut last = self.probe.last.lock().await;
+        let (last_number, last_disk) = *last;
+        if last_number > begun_before {
+            return Ok(last_disk);
+        }
+        let number = self.probe.attempts.fetch_add(1, Ordering::SeqCst) + 1;
         let tried = self.probe.all();
         let mut read = self.read_roots(&tried).await?;
         if read.as_ref().is_ok_and(Vec::is_empty) {
             read = self.read_roots(&self.sample().await?).await?;
         }
-        if !std::mem::replace(&mut *has_failed, read.is_err()) && *has_failed {
-            self.report_damaged_blocks();
-        }
-        let warning = |root| {
-            format!(
-                "the IPFS daemon cannot read the root of its pin {root}: before you unpin anything, check that its disk is \
-                 mounted, and restart it, because it remembers missing blocks"
-            )
+        let disk = match &read {
+            Ok(found) if found.is_empty() => Disk::Untried,
+            Ok(_) => Disk::Present,
+            Err(root) => Disk::Lacks(*root),
         };
-        Ok(read.map(|found| self.replace_roots(&tried, found)).err().map(warning))
+        match read {
+            Ok(found) => self.replace_roots(&tried, found),
+            Err(_) if !matches!(last_disk, Disk::Lacks(_)) => self.report_damaged_blocks(),
+            Err(_) => {}
+        }
+        *last = (number, disk);
+        Ok(disk)
     }
 
     fn replace_roots(&self, tried: &[Root], mut found: Vec<Root>) {

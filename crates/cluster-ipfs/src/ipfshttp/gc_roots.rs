@@ -74,7 +74,7 @@ impl IpfsHttp {
                     self.add_link(links, if followed.is_ok() { with_codec(&cid, dag::RAW) } else { cid }).await?;
                 }
                 StoredLinks::Unknown => self.add_link(links, cid).await?,
-                StoredLinks::Absent => {}
+                StoredLinks::Absent | StoredLinks::Unproven => {}
             }
         }
         Ok(())

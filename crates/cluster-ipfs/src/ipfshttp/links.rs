@@ -1,6 +1,7 @@
 //! Finds the links of stored blocks as the daemon does. It knows more codecs than this peer, and is less strict with some.
 
 use super::IpfsHttp;
+use super::disk::Disk;
 use super::verify::Stored;
 use bytes::Bytes;
 use cluster_component::component::IpfsConnector;
@@ -28,15 +29,26 @@ impl IpfsHttp {
                 None => self.decoded_links(cid).await?,
             },
             // The daemon says the same while its disk is away.
-            Stored::Missing if !self.probe.has_failed().await => StoredLinks::Absent,
-            Stored::Hidden | Stored::Unsupported if !self.has_block(&cid).await? => StoredLinks::Absent,
+            Stored::Missing => match self.try_disk().await? {
+                Disk::Present if !*self.are_roots_unknown.borrow() => StoredLinks::Absent,
+                Disk::Present | Disk::Untried => StoredLinks::Unproven,
+                Disk::Lacks(_) => StoredLinks::Unknown,
+            },
+            Stored::Hidden | Stored::Unsupported if !self.has_block(&cid).await? => StoredLinks::Unproven,
             _ => StoredLinks::Unknown,
         })
     }
 
-    /// `dag/get` answers with dag-json, and reads no other block. No pin can follow a block for which it fails.
+    /// `dag/get` answers with dag-json, and reads no other block. No pin can follow a block that it reads and fails to decode.
     async fn decoded_links(&self, cid: Cid) -> Result<StoredLinks, ConnectorError> {
-        match self.daemon.call(&format!("dag/get?arg={cid}&offline=true"), self.timeout()).await {
+        let call = format!("dag/get?arg={cid}&offline=true");
+        let mut decoded = self.daemon.call(&call, self.timeout()).await;
+        // A failed read has the same kind of error.
+        if decoded.is_err() {
+            self.block_get_stored(&cid).await?;
+            decoded = self.daemon.call(&call, self.timeout()).await;
+        }
+        match decoded {
             Ok(json) => {
                 Ok(plain_links(&with_codec(&cid, DAG_JSON), &json).map_or(StoredLinks::Unknown, StoredLinks::Stored))
             }

@@ -445,8 +445,8 @@ impl IpfsConnector for IpfsHttp {
     async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {
         match self.links_of_stored(*cid).await {
             Ok(links) => links,
-            // No pin can get it from this daemon.
-            Err(error) if error.is_blocked() => StoredLinks::Absent,
+            // The daemon says this also of a block that it has never had.
+            Err(error) if error.is_blocked() => StoredLinks::Unproven,
             Err(_) => StoredLinks::Unknown,
         }
     }

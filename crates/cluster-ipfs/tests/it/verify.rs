@@ -13,6 +13,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
 use cluster_testkit::kubo::{FakeKubo, Scripted};
 use cluster_testkit::{ManualClock, TokioSpawn, eventually};
+use cluster_types::integrity::StoredLinks;
 use cluster_types::{Cid, IpfsPinStatus, PeerId, Pin, PinOptions};
 use dag::hash::Naming;
 use futures::{FutureExt, StreamExt, stream};
@@ -291,4 +292,18 @@ async fn a_pin_that_fails_removes_its_corrupt_blocks_for_the_next_attempt() {
 
     let is_stored = |block: &Block| kubo.world().blocks.contains_key(&block.cid.to_string());
     assert_eq!(Vec::from_iter(blocks.iter().map(is_stored)), [false, true, true]);
+}
+
+#[tokio::test]
+async fn a_block_is_proven_absent_only_next_to_the_root_of_a_pin() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let absent = numbered(1, 10)[0].cid;
+    assert_eq!(connector.stored_links(&absent, false).await, StoredLinks::Unproven);
+
+    let (pin, _) = pinned(&connector).await;
+    assert_eq!(connector.stored_links(&absent, false).await, StoredLinks::Absent);
+
+    kubo.world().lost.insert(pin.cid.to_string());
+    assert_eq!(connector.stored_links(&absent, false).await, StoredLinks::Unknown);
 }
