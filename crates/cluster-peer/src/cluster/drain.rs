@@ -2,6 +2,7 @@
 
 use super::MainCluster;
 use super::membership::SAID_AFTER;
+use super::only_copies::Loss;
 use crate::drain::{Drainer, Host};
 use async_trait::async_trait;
 use cluster_component::errors::ClusterError;
@@ -137,9 +138,11 @@ impl MainCluster {
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
         let is_member = !has_left && !unknown;
-        let only_copies = self.only_copies_at(peer, is_member).await?;
-        let waiting =
-            Vec::from_iter((is_member && self.lacks_pinset()).then(|| Waiting::without_pins(UNCOUNTED.into())));
+        let Loss { only_copies, scattered } = self.loss_without(peer, is_member).await?;
+        let uncounted = (is_member && self.lacks_pinset()).then(|| UNCOUNTED.into());
+        let scattered =
+            scattered.map(|pin| format!("pins without a copy, such as {pin}, can need blocks that only it has"));
+        let waiting = uncounted.into_iter().chain(scattered).map(Waiting::without_pins).collect();
         Ok(DrainProgress {
             peer: Some(peer),
             peername,

@@ -14,15 +14,24 @@ use futures::TryStreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// What the removal of a peer that does not answer can cost.
+#[derive(Default)]
+pub(super) struct Loss {
+    /// How many of its pins no other peer holds.
+    pub(super) only_copies: u64,
+    /// If there are none: a pin for which its drain would wait.
+    pub(super) scattered: Option<Cid>,
+}
+
 impl MainCluster {
-    /// How many pins of a peer no other peer holds. `is_member`: its pins include those for every peer, and those that
+    /// `is_member`: the pins of the peer include those for every peer, and those that
     /// can have moved away from it before their new holders had them.
-    pub(super) async fn only_copies_at(&self, peer: PeerId, is_member: bool) -> Result<u64, ClusterError> {
+    pub(super) async fn loss_without(&self, peer: PeerId, is_member: bool) -> Result<Loss, ClusterError> {
         let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
         let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
         let can_keep = is_member && self.roster.voters().await?.contains(&peer);
         if placements.is_empty() && !can_keep {
-            return Ok(0);
+            return Ok(Loss::default());
         }
         let mut facts = self.roster.facts_of_present().await?;
         let mut others = self.census.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
@@ -44,10 +53,8 @@ impl MainCluster {
             };
             count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
         }
-        if count == 0 && can_keep && is_any_lacking {
-            count = self.needing_block_of(peer, &mut self.walk_scattered().await?).await?.is_some().into();
-        }
-        Ok(count)
+        let is_open = count == 0 && can_keep && is_any_lacking;
+        Ok(Loss { only_copies: count, scattered: if is_open { self.scattered_at(peer).await? } else { None } })
     }
 
     /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster

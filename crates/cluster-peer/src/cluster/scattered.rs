@@ -41,11 +41,7 @@ impl MainCluster {
     }
 
     /// Walks until a pin needs a block below its root that this member can have, and that no staying one has.
-    pub(super) async fn needing_block_of(
-        &self,
-        peer: PeerId,
-        walk: &mut SharedWalk,
-    ) -> Result<Option<Cid>, ClusterError> {
+    async fn needing_block_of(&self, peer: PeerId, walk: &mut SharedWalk) -> Result<Option<Cid>, ClusterError> {
         let daemon_of = |peer: &PeerId| self.parts.monitor.latest_ping(peer).ipfs_id.unwrap_or(*peer);
         let mut staying = &self.storing_members().await? - &self.roster.draining();
         staying.retain(|other| daemon_of(other) != daemon_of(&peer));

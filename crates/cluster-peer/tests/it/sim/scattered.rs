@@ -118,9 +118,13 @@ fn a_stopped_peer_can_have_the_only_copy_of_a_block_that_a_pin_of_another_one_ne
     cluster.crash(0);
     cluster.run(120);
 
-    let progress = cluster.ask(1, move |c| async move { c.peer_drain(stopped, None).await }).expect("an answer");
+    for is_root_unreadable in [false, true] {
+        cluster.peers[1].daemon.set_down(is_root_unreadable);
 
-    assert_eq!(progress.only_copies, 1);
+        let progress = cluster.ask(1, move |c| async move { c.peer_drain(stopped, None).await }).expect("an answer");
+
+        assert!(progress.waiting.iter().any(|it| it.reason.contains(&blocks[0].cid.to_string())), "{progress:?}");
+    }
 }
 
 #[test]
