@@ -9,7 +9,8 @@ use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::machine::{Aim, Event, Kind, Tracker, read};
 use cluster_core::tracker::row::{Class, Row};
-use cluster_types::integrity::DAMAGED;
+use cluster_types::copies::CopyState;
+use cluster_types::integrity::{DAMAGED, KEPT_DAMAGED};
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinInfo, PinInfoShort, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::sync::Arc;
@@ -168,27 +169,29 @@ impl TrackerShell {
         })
     }
 
-    /// Asks the daemon about a CID that is pinned according to the index.
-    async fn ask_daemon(self: &Arc<Self>, pin: &Pin, row: &Row) -> PinInfoShort {
-        match self.parts.connector.pin_ls_cid(pin).await {
+    /// Asks the daemon about a copy that counts according to the index: a pinned one, or one that is kept for its new holders.
+    async fn ask_daemon(self: &Arc<Self>, pin: &Pin, indexed: PinInfoShort) -> PinInfoShort {
+        let is_kept = indexed.status == TrackerStatus::REMOTE;
+        let (status, text) = match self.parts.connector.pin_ls_cid(pin).await {
             Err(error) => {
                 self.answering.forget();
-                self.short(TrackerStatus::CLUSTER_ERROR, self.now(), error.to_string())
+                (TrackerStatus::CLUSTER_ERROR, error.to_string())
             }
             Ok(IpfsPinStatus::Unknown) => {
                 self.integrity.note_damage(&[pin.cid], NOTICED);
-                self.short(TrackerStatus::PIN_ERROR, self.now(), format!("{DAMAGED}: {NOTICED}"))
-            }
-            Ok(held) => {
-                if held.satisfies(pin.max_depth) {
-                    PinInfoShort { progress: row.size, ..self.short(TrackerStatus::PINNED, row.since, "") }
-                } else {
-                    self.log_store_error(self.apply([Event::Observed(pin.cid, false)]));
-                    let text = "the item should be pinned but it is not";
-                    self.short(TrackerStatus::UNEXPECTEDLY_UNPINNED, self.now(), text)
+                match is_kept {
+                    true => (TrackerStatus::REMOTE, format!("{KEPT_DAMAGED}: {NOTICED}")),
+                    false => (TrackerStatus::PIN_ERROR, format!("{DAMAGED}: {NOTICED}")),
                 }
             }
-        }
+            Ok(held) if held.satisfies(pin.max_depth) => return indexed,
+            Ok(_) if is_kept => (TrackerStatus::REMOTE, String::new()),
+            Ok(_) => {
+                self.log_store_error(self.apply([Event::Observed(pin.cid, false)]));
+                (TrackerStatus::UNEXPECTEDLY_UNPINNED, "the item should be pinned but it is not".into())
+            }
+        };
+        self.short(status, self.now(), text)
     }
 
     pub(super) async fn status_now(self: &Arc<Self>, cid: &Cid) -> PinInfo {
@@ -211,7 +214,12 @@ impl TrackerShell {
                 self.short(TrackerStatus::PIN_QUEUED, pin.timestamp, &row.error)
             }
             (Some(pin), Some(row)) if row.waiting.is_none() && row.status == TrackerStatus::PINNED => {
-                self.ask_daemon(pin, row).await
+                let pinned = PinInfoShort { progress: row.size, ..self.short(TrackerStatus::PINNED, row.since, "") };
+                self.ask_daemon(pin, pinned).await
+            }
+            (Some(pin), Some(row)) if CopyState::of(row.status, &self.message_of(cid, row)) == CopyState::Kept => {
+                let kept = self.short_of_row(cid, row, &self.driven().machine, &base);
+                self.ask_daemon(pin, kept).await
             }
             (_, Some(row)) => self.short_of_row(cid, row, &self.driven().machine, &base),
             (Some(pin), None) => match self.aim(pin) {

@@ -434,3 +434,22 @@ async fn a_kept_copy_is_read_by_a_search_for_damage_by_verify_and_when_its_pin_r
         assert!(tracker.status(&cid(0)).await.status.error.contains("is damaged"), "{occasion}");
     }
 }
+
+#[tokio::test]
+async fn a_kept_copy_counts_only_while_the_daemon_has_pinned_all_of_it() {
+    for left in [None, Some(cluster_types::IpfsPinStatus::Direct)] {
+        let (mut world, _) = holding(0).await;
+        world.others = answering(CopyState::Silent);
+        let (tracker, _tasks) = world.start(on_disk).await;
+        for version in [pin(0, "p"), elsewhere(0)] {
+            world.consensus.log_pin(version).await.expect("pinned");
+            pass(&world, 2).await;
+        }
+        let state = async || tracker.holds(vec![cid(0)]).await.pop().map(|it| CopyState::of(it.status, &it.error));
+        assert_eq!(state().await, Some(CopyState::Kept));
+
+        world.daemon.world().pins = left.map(|held| (cid(0), held)).into_iter().collect();
+
+        assert_eq!(state().await, Some(CopyState::Elsewhere));
+    }
+}
