@@ -4,6 +4,7 @@
 //! peer   "damaged/" sort key  → empty: this copy is not whole
 //!        "damaged-maybe/" sort key  → empty: the daemon can have pinned this copy, and its first check has not ended
 //!        "untraced-damage"    → true while copies without such a mark can be damaged too
+//!        "untraced-damage/daemon"  → the ID of the daemon at which the copies were checked
 //! ```
 
 use cluster_component::PAGE_MAX;
@@ -19,6 +20,7 @@ pub(crate) const MARK_KEYS: [&[u8]; 2] = [UNCHECKED, b"damaged0"];
 pub(crate) const UNTRACED_KEYS: [&[u8]; 2] = [b"untraced-damage", b"untraced-damagf"];
 
 pub(crate) const UNTRACED: StoredValue<bool> = StoredValue::new(Table::Peer, UNTRACED_KEYS[0]);
+pub(crate) const DAEMON: StoredValue<String> = StoredValue::new(Table::Peer, b"untraced-damage/daemon");
 
 /// Call this for a datastore that is new or older, and so can lack marks. The peer then checks all its copies.
 ///

@@ -1,12 +1,13 @@
 //! Reads and hashes the copies of this peer, and has damaged ones repaired. The tracker does the repairs, and is reached
 //! only through [`Index`].
 //!
-//! `damage` has the check of one copy, and what follows from it. There are four reasons for a check: `new_copy`, `confirming`
+//! `damage` has the check of one copy, and what follows from it. There are five reasons for a check: `new_copy`, `new_daemon`, `confirming`
 //! (another peer is about to give up a copy), `scrub`, and `verifying` (a user asks).
 
 mod confirming;
 mod damage;
 mod new_copy;
+mod new_daemon;
 mod scrub;
 mod verifying;
 
@@ -28,7 +29,7 @@ use parking_lot::Mutex;
 use scrub::Scrub;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use verifying::VERIFIED_AT_ONCE;
 
 /// What the checks need from the tracker. Its methods can block.
@@ -74,6 +75,7 @@ pub(crate) struct Integrity {
     /// Held while marks of damage are written, so that their count is exact.
     marking: Mutex<()>,
     scrub: Scrub,
+    daemon_restarted: Notify,
     /// The turns of the checks that users ask for.
     verifying: Semaphore,
     reads: SharedBlocking,
@@ -95,6 +97,7 @@ impl Integrity {
             checks: Checks::default(),
             marking: Mutex::default(),
             scrub: Scrub::default(),
+            daemon_restarted: Notify::new(),
             verifying: Semaphore::new(VERIFIED_AT_ONCE),
             reads: SharedBlocking::default(),
         }
@@ -102,6 +105,7 @@ impl Integrity {
 
     pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
         self.start_scrubs(tasks);
+        tasks.spawn_until_stopped("tracker-daemon-id", Arc::clone(self).watch_daemon_id());
         for _ in 0..CHECKS_AT_ONCE {
             tasks.spawn_until_stopped("tracker-check", Arc::clone(self).keep_checking());
         }

@@ -453,3 +453,25 @@ async fn a_kept_copy_counts_only_while_the_daemon_has_pinned_all_of_it() {
         assert_eq!(state().await, Some(CopyState::Elsewhere));
     }
 }
+
+#[tokio::test]
+async fn all_copies_are_checked_at_a_daemon_with_another_id() {
+    for is_replaced in [false, true] {
+        let (world, is_elsewhere) = holding(0).await;
+        world.daemon.world().pins_unhashed = true;
+        let (_, tasks) = world.start(on_disk).await;
+        world.consensus.log_pin(pin(0, "p")).await.expect("pinned");
+        pass(&world, 2).await;
+        tasks.stop().await;
+        is_elsewhere.store(false, Ordering::SeqCst);
+        world.daemon.corrupt(cid(0));
+        if is_replaced {
+            world.daemon.world().id = cluster_types::PeerId::random();
+        }
+
+        let (tracker, _tasks) = world.start(on_disk).await;
+        pass(&world, 60).await;
+
+        assert_eq!(tracker.status(&cid(0)).await.status.error.contains("is damaged"), is_replaced);
+    }
+}
