@@ -104,7 +104,7 @@ impl IpfsHttp {
             if cid.codec() == dag::RAW {
                 return Ok(Stored::Good(Bytes::new()));
             }
-            match self.stored(cid).await {
+            match self.stored_of(root, cid).await {
                 Ok(Stored::Corrupt) => {
                     self.report_damaged_blocks();
                     Err(ConnectorError::Refused(format!(

@@ -5,6 +5,7 @@
 //! them, `gc_roots` protects content during a garbage collection, and `watch` notices restarts of the daemon.
 
 mod blocks;
+mod denied;
 mod disk;
 mod gc_roots;
 mod hashes;
@@ -95,6 +96,7 @@ pub struct IpfsHttp {
     /// How often the daemon was restarted.
     restarts: Sender<u64>,
     damaged: repair::Damaged,
+    denied: denied::Denied,
     probe: disk::Probe,
     /// Whether the pass over the [`roots`] has not ended since the start of this peer, or of the daemon.
     are_roots_unknown: Sender<bool>,
@@ -181,6 +183,7 @@ impl IpfsHttp {
             metrics: parts.metrics,
             ready: Sender::new(false),
             restarts: Sender::new(0),
+            denied: denied::Denied::default(),
             probe: disk::Probe::default(),
             are_roots_unknown: Sender::new(false),
             damaged: repair::Damaged::default(),
@@ -418,6 +421,7 @@ impl IpfsConnector for IpfsHttp {
         let mut warnings = self.refused_checks().await;
         if warnings.is_empty() {
             warnings.extend(self.roots_warning().await);
+            warnings.extend(self.denial_warning().await);
             let untried = |error| Some(format!("it is not known whether the IPFS daemon can read its disk: {error}"));
             warnings.extend(self.disk_warning().await.unwrap_or_else(untried));
         }

@@ -79,7 +79,7 @@ impl IpfsHttp {
                 if has_started && self.has_block(&cid).await == Ok(true) {
                     continue;
                 }
-                match self.stored(cid).await {
+                match self.stored_of(cid, cid).await {
                     Ok(stored) if stored.is_damage() => self.report_root(cid).await?,
                     Ok(Stored::Hidden | Stored::Unsupported) => return Ok(count),
                     Err(error) if !error.is_blocked() => return Err(error.into()),

@@ -93,7 +93,7 @@ impl IpfsHttp {
     ) -> Result<Option<Verified>, ConnectorError> {
         // A refusal can be a passing one, so it must not let the copy count at its word.
         let read = |cid| async move {
-            match self.stored(cid).await? {
+            match self.stored_of(pin.cid, cid).await? {
                 Stored::Hidden => Err(ConnectorError::Forbidden(HIDDEN.into())),
                 stored => Ok(stored),
             }

@@ -113,12 +113,16 @@ async fn a_block_that_the_daemon_denies_fails_the_check_and_starts_no_repair() {
     let (pin, blocks) = pinned(&connector).await;
     let call = format!("POST /api/v0/block/get?arg={}&offline=true", blocks[1].cid);
     let body = format!(r#"{{"Message":"{} {}"}}"#, blocks[1].cid, cluster_types::explain::BLOCKED);
-    kubo.world().scripted.insert(call, Scripted { status: 500, headers: Vec::new(), body: body.into() });
+    let denial = || Scripted { status: 500, headers: Vec::new(), body: body.clone().into() };
+    kubo.world().scripted.insert(call.clone(), denial());
 
     let checked = connector.verify(&pin, None).await;
 
     assert!(checked.as_ref().is_err_and(ConnectorError::is_blocked), "{checked:?}");
     assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
+    kubo.world().scripted.insert(call, denial());
+    assert!(connector.warnings().await.expect("asked").concat().contains("denies its block"));
+    assert_eq!(connector.warnings().await, Ok(Vec::new()), "the rule is gone");
 }
 
 #[tokio::test]
