@@ -76,14 +76,16 @@ impl Membership {
         }
         let own = configuration.crdt.trusted_peers.iter().filter(|_| configuration.cluster.secret == self.secret);
         let trusted = BTreeSet::from_iter(own.filter(|peer| *peer != "*").chain(&self.trusted_peers));
-        if trusted == BTreeSet::from_iter(&configuration.crdt.trusted_peers) {
-            return Ok(());
-        }
         let set = |document: &mut Document| {
             document.set(&["consensus", "crdt", "trusted_peers"], serde_json::json!(trusted));
             Ok(())
         };
-        crate::edit::edit(folder, set).map_err(|error| {
+        let written = crate::edit::edit(folder, set);
+        // The file can be read-only, with this list in it or in a variable.
+        if trusted == BTreeSet::from_iter(&configuration.crdt.trusted_peers) {
+            return Ok(());
+        }
+        written.map_err(|error| {
             let list = serde_json::json!(trusted);
             Refused(format!(
                 "cannot set consensus.crdt.trusted_peers to {list}: {error} (set it, and use a new invitation)"
@@ -149,5 +151,26 @@ impl Reception for Inviter {
 
     fn answer(&self, guest: PeerId, question: String) -> BoxFuture<'_, String> {
         Box::pin(async move { serde_json::json!(self.admit(guest, &question).await).to_string() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_stops_trusting_everybody_also_while_a_variable_hides_that() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = Folder::new(temp.path());
+        let mut configuration = Configuration::new_embedded();
+        configuration.crdt.trusted_peers = vec!["*".into()];
+        std::fs::write(folder.service_json(), configuration.to_text()).unwrap();
+        let member = PeerId::random();
+        configuration.crdt.trusted_peers = vec![member.to_string()];
+
+        Inviter::new(&configuration, Rpc::new(member)).membership.share_trust(&folder, &configuration).unwrap();
+
+        let file: serde_json::Value = serde_json::from_slice(&std::fs::read(folder.service_json()).unwrap()).unwrap();
+        assert_eq!(file["consensus"]["crdt"]["trusted_peers"], serde_json::json!([member.to_string()]));
     }
 }
