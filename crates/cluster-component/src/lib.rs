@@ -21,6 +21,7 @@ pub mod ipfs_node;
 pub mod jobs;
 pub mod memory;
 pub mod metrics;
+pub mod patience;
 pub mod pins_lost;
 pub mod ports;
 pub mod reachable;

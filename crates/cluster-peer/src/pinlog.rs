@@ -5,6 +5,7 @@ use crate::cluster::{ClusterConfig, Parts, REMOVED, UNTRUSTED};
 use crate::turns::{Turn, Turns};
 use cluster_component::component::{Basis, Consensus, Decision, StateRead, Subject, Verdict};
 use cluster_component::errors::{ClusterError, ConsensusError};
+use cluster_component::patience;
 use cluster_component::ports::{Clock, Network};
 use cluster_component::rpc::Caller;
 use cluster_component::tasks::{SharedBlocking, blocking};
@@ -21,6 +22,9 @@ const RETRIED_FOR: Duration = Duration::from_secs(30);
 
 /// The most records in one change that has nothing else.
 const RECORDS_AT_ONCE: usize = 256;
+
+const GIVEN_UP: &str = "the change was not made, because its client has closed the connection or timed out: repeat it, and keep \
+                        the connection open until the answer";
 
 /// What a caller of [`PinLog::change`] has decided.
 pub(crate) struct Change<T> {
@@ -186,10 +190,16 @@ impl PinLog {
         let mut is_synced = false;
         loop {
             let read = Vec::from_iter(cids.iter().zip(&requests).map(|(cid, requests)| Basis::of(*cid, requests)));
+            let is_any_pinned = requests.iter().any(|requests| !requests.by_owner.is_empty());
             let must_wait = match decide(requests).await {
                 Ok(Change { mut decision, pin, removes, result }) if !decision.edits.is_empty() => {
                     if removes {
                         self.check_removable()?;
+                    }
+                    // After the decision, so that all it has read is older than what the client does next.
+                    let can_undo = !names.is_empty() || is_any_pinned && !decision.edits.iter().all(follows_root);
+                    if can_undo && patience::has_given_up() {
+                        return Err(ClusterError::NotReady(GIVEN_UP));
                     }
                     decision.bases.extend(read);
                     // Raft counts the refusals for each basis.
@@ -315,4 +325,9 @@ impl PinLog {
         }
         self.consensus.log_decisions(vec![decision]).await.map(verdict)
     }
+}
+
+/// The request for a part of sharded content is decided from its root, whoever has changed that.
+fn follows_root(edit: &Edit) -> bool {
+    matches!(edit, Edit::Request(owner, _) | Edit::Withdraw(_, owner) if owner.as_sharded().is_some())
 }

@@ -6,6 +6,7 @@ use crate::usage::{Hold, Ledger, has_quota};
 use async_trait::async_trait;
 use cluster_component::component::{Replacement, Successor, Upload};
 use cluster_component::errors::{ClusterError, StateError};
+use cluster_component::patience;
 use cluster_component::rpc::Caller;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
@@ -152,7 +153,7 @@ impl TenantView {
         };
         let work = Caller::current().unwrap_or_default().scope(work).map(|logged| drop(answer.send(logged)));
         let tasks = self.cluster.tasks.get().ok_or(ClusterError::Shutdown)?;
-        tasks.spawn_isolated("tenant-request", tasks.until_stopped(Box::pin(work)));
+        tasks.spawn_isolated("tenant-request", tasks.until_stopped(Box::pin(patience::carry(work))));
         answered.await.unwrap_or(Err(ClusterError::Shutdown))
     }
 

@@ -5,6 +5,7 @@ use super::peer::Peer;
 use super::uploads::{self, SHARD_SIZES, Uploads};
 use cluster_component::component::{Accounts as _, Adder, Pins, Replacement, Successor};
 use cluster_component::errors::ClusterError;
+use cluster_component::patience;
 use cluster_component::ports::{Clock, sleep};
 use cluster_peer::cluster::MainCluster;
 use cluster_testkit::{Chance, Scheduler};
@@ -22,6 +23,9 @@ const CIDS_AT_ONCE: usize = 2;
 
 /// After this many calls, another CID takes the place of one. The oracle's work grows exponentially with it.
 const CALLS_OF_A_CID: u8 = 6;
+
+/// One of this many clients gives up as soon as another call begins or ends.
+const IMPATIENT_EVERY: u64 = 7;
 
 /// Long lives end after this time, in the year 2100.
 const LONG_FROM: i64 = 4_102_444_800;
@@ -84,7 +88,7 @@ impl Record {
         }
         let enter = |(item, action)| {
             let calls = self.calls.entry(item).or_default();
-            calls.push(Call { peer, action, begun, answer: None });
+            calls.push(Call { peer, action, begun, answer: None, is_impatient: begun.is_multiple_of(IMPATIENT_EVERY) });
             (item, calls.len() - 1)
         };
         actions.into_iter().map(enter).collect()
@@ -216,25 +220,31 @@ impl Clients {
         let clock = Arc::clone(&peer.clock);
         let record = Arc::clone(&self.record);
         let scheduler = self.scheduler.clone();
-        peer.serve(&self.scheduler, async move {
-            sleep(&*clock, delay).await;
-            let entries = record.lock().begin(at, &order);
-            scheduler.note(|| format!("peer {at}, CID {item}: {action:?}"));
-            let note_moved = {
-                let record = Arc::clone(&record);
-                let entries = entries.clone();
-                move |request| record.lock().note_moved(&entries, request)
-            };
-            let result = carry_out(cluster, adder, &uploads, order, note_moved).await;
-            scheduler.note(|| format!("peer {at}, CID {item}, call {}: {result:?}", entries[0].1));
-            let answer = match result {
-                Ok(answer) => answer,
-                Err(ClusterError::NotPinned) => Answer::NotPinned,
-                Err(ClusterError::Invalid(_) | ClusterError::Allocation(_)) => Answer::Refused,
-                Err(_) => return,
-            };
-            record.lock().end(&entries, answer);
-        });
+        peer.serve(
+            &self.scheduler,
+            patience::carry(async move {
+                sleep(&*clock, delay).await;
+                let entries = record.lock().begin(at, &order);
+                scheduler.note(|| format!("peer {at}, CID {item}: {action:?}"));
+                let call = *record.lock().call(entries[0]);
+                let watched = Arc::clone(&record);
+                patience::begin_call(Arc::new(move || call.is_impatient && watched.lock().moments > call.begun));
+                let note_moved = {
+                    let record = Arc::clone(&record);
+                    let entries = entries.clone();
+                    move |request| record.lock().note_moved(&entries, request)
+                };
+                let result = carry_out(cluster, adder, &uploads, order, note_moved).await;
+                scheduler.note(|| format!("peer {at}, CID {item}, call {}: {result:?}", entries[0].1));
+                let answer = match result {
+                    Ok(answer) => answer,
+                    Err(ClusterError::NotPinned) => Answer::NotPinned,
+                    Err(ClusterError::Invalid(_) | ClusterError::Allocation(_)) => Answer::Refused,
+                    Err(_) => return,
+                };
+                record.lock().end(&entries, answer);
+            }),
+        );
     }
 }
 

@@ -104,6 +104,8 @@ pub(super) struct Call {
     pub(super) begun: u64,
     /// `None`: there is no answer, or an error of the peer. The call can take effect at any later time, or never.
     pub(super) answer: Option<(u64, Answer)>,
+    /// Whether its client gives up before the next call begins. It then changes no pin that later calls have made.
+    pub(super) is_impatient: bool,
 }
 
 /// What is fixed in a cluster.
@@ -175,9 +177,10 @@ impl Search {
         let call = self.calls[at];
         for view in self.views(self.known_at(call.peer)) {
             for before in self.states(view) {
+                let can_write = !call.is_impatient || self.existed_before(&call, view, &before);
                 for (answer, writes) in effects(call.action, before, self.rules.default_copies) {
                     let has_effect = writes.iter().any(Option::is_some);
-                    if !call.answer.map_or(has_effect, |(_, given)| given == answer) {
+                    if !call.answer.map_or(has_effect, |(_, given)| given == answer) || has_effect && !can_write {
                         continue;
                     }
                     self.made.push(Made { call: at, view, writes });
@@ -189,6 +192,12 @@ impl Search {
             }
         }
         false
+    }
+
+    /// Whether the changes in a view can give these requests without the calls that began after this one.
+    fn existed_before(&self, call: &Call, view: View, requests: &Requests) -> bool {
+        let earlier = view & self.view_of(|made| self.calls[made.call].begun <= call.begun);
+        (0..=earlier).any(|part| part & earlier == part && self.states(part).contains(requests))
     }
 
     fn ends_right(&self) -> bool {
@@ -339,7 +348,7 @@ mod tests {
     const PLAIN: Options = Options { life: None, copies: None, labels: 0 };
 
     fn call(peer: usize, action: Action, begun: u64, answered: u64) -> Call {
-        Call { peer, action, begun, answer: Some((answered, Answer::Done)) }
+        Call { peer, action, begun, answer: Some((answered, Answer::Done)), is_impatient: false }
     }
 
     fn living(life: Life) -> Options {
@@ -427,5 +436,15 @@ mod tests {
         let calls = [call(0, Action::Pin(PLAIN), 0, 1), Call { answer: None, ..call(1, Action::Unpin, 2, 3) }];
 
         assert_eq!([None, Some((Life::Forever, 0))].map(|shared| can_leave(&calls, shared)), [[true; 2]; 2]);
+    }
+
+    #[test]
+    fn a_removal_whose_client_has_given_up_does_not_explain_the_loss_of_a_later_pin() {
+        let rules = Rules { kind: Kind::Raft, default_copies: Copies::Everywhere, lost: None };
+        for is_impatient in [false, true] {
+            let removal = Call { answer: None, is_impatient, ..call(1, Action::Unpin, 0, 1) };
+
+            assert_eq!(explains(rules, &[removal, call(0, Action::Pin(PLAIN), 2, 3)], &[None; OWNERS]), !is_impatient);
+        }
     }
 }

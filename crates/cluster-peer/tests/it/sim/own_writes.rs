@@ -4,6 +4,8 @@ use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Accounts as _, Pins as _};
+use cluster_component::patience;
+use std::sync::Arc;
 use std::time::Duration;
 
 fn await_changes(cluster: &Cluster, at: usize) -> Duration {
@@ -98,4 +100,32 @@ fn an_unpin_waits_for_the_changes_that_the_peer_has_heard_of() {
         assert!(cluster.peers[2].daemon.world().pins.contains_key(&cid(0)));
     }
     assert!(was_removed && cluster.stored(2, 0).is_some());
+}
+
+#[test]
+fn a_removal_whose_client_has_given_up_leaves_a_later_pin() {
+    for gives_up in [false, true] {
+        let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
+        cluster.run(30);
+        cluster.pin(0, 1);
+        cluster.run(5);
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+        cluster.run(10);
+        let cut_off = cluster.peers[2].cluster().expect("it runs");
+        let scheduler = cluster.scheduler.clone();
+        let begun = scheduler.now();
+        let removal = async move {
+            patience::begin_call(Arc::new(move || gives_up && scheduler.now() > begun + Duration::from_secs(1)));
+            drop(cut_off.unpin(&cid(1)).await);
+        };
+        cluster.peers[2].serve(&cluster.scheduler, patience::carry(removal));
+        cluster.run(2);
+
+        cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+        cluster.pin(0, 1);
+        cluster.net.partition(&[&[0, 1, 2].map(|at| cluster.id(at))]);
+        cluster.run(60);
+
+        assert_eq!(cluster.stored(0, 1).is_some(), gives_up);
+    }
 }
