@@ -1,7 +1,8 @@
 //! Work that runs to completion after the client disconnects, as in the reference: Kubo's clients and intermediate
-//! proxies may have short timeouts, but the requested operation should still happen.
+//! proxies may have short timeouts, but the requested operation should still happen. Only pins that
+//! exist are [not changed](patience) any more.
 
-use cluster_component::trace;
+use cluster_component::{patience, trace};
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
@@ -13,22 +14,22 @@ pub(super) async fn work<T: Send + 'static>(
     slots: impl Send + 'static,
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
-    result(tokio::spawn(trace::carry(async move {
+    result(spawn(async move {
         let _until_its_end = slots;
         work.await
-    })))
+    }))
     .await
 }
 
 /// Reads the stream in a task of its own. If nobody wants its items any more, it is still read to its end.
 pub(super) fn stream<T: Send + 'static>(items: impl Stream<Item = T> + Send + 'static) -> BoxStream<'static, T> {
     let (sender, receiver) = mpsc::channel(1);
-    let reading = tokio::spawn(trace::carry(async move {
+    let reading = spawn(async move {
         let mut items = std::pin::pin!(items);
         while let Some(item) = items.next().await {
             let _client_is_gone = sender.send(item).await;
         }
-    }));
+    });
     let items = futures::stream::unfold((receiver, Some(reading)), |(mut receiver, mut reading)| async move {
         let item = receiver.recv().await;
         if item.is_none() {
@@ -37,6 +38,10 @@ pub(super) fn stream<T: Send + 'static>(items: impl Stream<Item = T> + Send + 's
         Some((item?, (receiver, reading)))
     });
     items.boxed()
+}
+
+fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(patience::carry(trace::carry(Box::pin(work))))
 }
 
 /// The result of a task. A panic propagates to the caller. A task is cancelled only when the program ends.

@@ -9,6 +9,7 @@ use crate::spool::Spool;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::metrics::Metrics;
+use cluster_component::patience;
 use cluster_component::rpc::RpcError;
 use cluster_component::tasks::lock_blocking;
 use futures::future::BoxFuture;
@@ -286,7 +287,7 @@ pub fn ahead_of_client(
 ) -> BoxStream<'static, Result<Bytes, String>> {
     let shared = Arc::new((Mutex::new(Spool::default()), Notify::new()));
     let (own, (on_push, pushed)) = (Arc::clone(&shared), mpsc::channel(1));
-    let reading = AbortOnDropHandle::new(tokio::spawn(async move {
+    let reading = AbortOnDropHandle::new(tokio::spawn(patience::carry(async move {
         let ((spool, popped), mut chunks) = (&*own, std::pin::pin!(chunks));
         while let Some(chunk) = chunks.next().await {
             lock_blocking(spool).push(&chunk?)?;
@@ -297,7 +298,7 @@ pub fn ahead_of_client(
             tokio::task::consume_budget().await;
         }
         Ok::<_, String>(())
-    }));
+    })));
     let items = futures::stream::unfold((shared, pushed, Some(reading)), |(shared, mut pushed, mut reading)| async {
         let item = loop {
             if let Some(item) = lock_blocking(&shared.0).pop() {

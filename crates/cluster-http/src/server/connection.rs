@@ -4,12 +4,15 @@ use super::admission::{self, Admission};
 use super::body::{Arriving, Guarded, RequestBody, ResponseBody, skip_over};
 use super::holding::{hold, may_be_proxied, not_held};
 use super::listener::{BoundListener, Connection};
+use super::patience::Waiting;
 use super::remote::{Direction, Remote};
 use super::slots::Slots;
+use super::socket::{Io, SharedIo};
 use super::target::Target;
-use super::tls::{Replayed, Tls};
+use super::tls::Tls;
 use super::watch::{LastIsSent, Phase, Watch, Watched};
 use cluster_component::burst::Rarely;
+use cluster_component::patience;
 use cluster_component::ports::Duplex;
 use cluster_component::tasks::TaskScope;
 use futures::FutureExt;
@@ -27,10 +30,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::server::TlsStream;
-use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
+use tokio::io::AsyncWriteExt;
+use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 
 /// The timeouts and limits of a server. A duration of zero means no timeout.
@@ -212,39 +213,6 @@ async fn accept_loop(listener: BoundListener, manner: Manner, handler: Arc<dyn A
     }
 }
 
-/// Any connection. With one type for all, the server is compiled once.
-type Io = Box<dyn Cut>;
-
-/// A connection that can be aborted so that the client does not mistake it for a clean close.
-trait Cut: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// Makes the end of the connection look like a failure. The default does nothing, because TLS and libp2p signal a
-    /// clean close explicitly.
-    fn cut(&self) {}
-
-    /// Whether the system knows that the client is gone.
-    fn is_broken(&self) -> bool {
-        false
-    }
-}
-
-impl Cut for TcpStream {
-    fn cut(&self) {
-        let _already_gone = self.set_zero_linger();
-    }
-
-    fn is_broken(&self) -> bool {
-        self.peer_addr().is_err()
-    }
-}
-
-impl Cut for UnixStream {}
-impl Cut for TlsStream<Replayed<Io>> {
-    fn is_broken(&self) -> bool {
-        self.get_ref().0.io.is_broken()
-    }
-}
-impl Cut for Compat<Duplex> {}
-
 /// Serves a connection as long as it has a slot.
 async fn admit(mut io: Io, from: Remote, manner: Manner, handler: Arc<dyn AnyHandler>, stopping: CancellationToken) {
     match stopping.run_until_cancelled(manner.slots.take(&from)).await {
@@ -265,7 +233,7 @@ async fn admit(mut io: Io, from: Remote, manner: Manner, handler: Arc<dyn AnyHan
                 format!("{head}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n{text}", text.len());
             // Without a slot, nothing must wait for the client.
             let _gone = io.write_all(response.as_bytes()).now_or_never();
-            let _still_open = linger(TokioIo::new(io)).now_or_never();
+            let _still_open = linger(TokioIo::new(SharedIo::new(io))).now_or_never();
         }
         _ => {}
     }
@@ -285,21 +253,21 @@ async fn greet(io: Io, from: Remote, manner: Manner, handler: Arc<dyn AnyHandler
 
 /// Serves one connection to its end.
 async fn converse(io: Io, from: Remote, limits: Limits, handler: Arc<dyn AnyHandler>, stopping: CancellationToken) {
-    let mut next = Some((TokioIo::new(io), Target::default()));
+    let mut next = Some((TokioIo::new(SharedIo::new(io)), Target::default()));
     while let Some((io, target)) = next {
-        next = exchange(io, target, from.clone(), limits, Arc::clone(&handler), &stopping).await;
+        next = patience::carry(exchange(io, target, from.clone(), limits, Arc::clone(&handler), &stopping)).await;
     }
 }
 
 /// Answers the requests of a connection. Returns the connection if it has become a tunnel.
 async fn exchange(
-    io: TokioIo<Io>,
+    io: TokioIo<SharedIo>,
     target: Target,
     from: Remote,
     limits: Limits,
     handler: Arc<dyn AnyHandler>,
     stopping: &CancellationToken,
-) -> Option<(TokioIo<Io>, Target)> {
+) -> Option<(TokioIo<SharedIo>, Target)> {
     let watch = Arc::new(Watch::new(limits, from.clone()));
     let answers_half_closed = handler.answers_half_closed();
     let answering = Arc::clone(&watch);
@@ -308,7 +276,9 @@ async fn exchange(
     // Whether a response of unknown length ends with the connection, as in HTTP/1.0.
     let ends_with_it = Arc::new(AtomicBool::new(false));
     let is_old = Arc::clone(&ends_with_it);
+    let socket = Arc::downgrade(&io.inner().0);
     let service = service_fn(move |request: Request<Incoming>| {
+        let waiting = Waiting::begin(socket.clone(), request.headers(), answers_half_closed);
         let (handler, from, watch) = (Arc::clone(&handler), Arc::clone(&from.address), Arc::clone(&answering));
         let (is_old, tunnels) = (Arc::clone(&is_old), Arc::clone(&tunnels));
         async move {
@@ -343,7 +313,7 @@ async fn exchange(
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response.map(|body| Guarded { body, _guard: (LastIsSent(watch), admission) }))
+            Ok::<_, Infallible>(response.map(|body| Guarded { body, _guard: (LastIsSent(watch), admission, waiting) }))
         }
     });
     let mut connection = hyper::server::conn::http1::Builder::new()
@@ -355,7 +325,7 @@ async fn exchange(
         .max_header_size(limits.header_bytes + HEADER_SLACK)
         .max_buf_size(BUFFER_BYTES.max(limits.header_bytes + HEADER_SLACK))
         .serve_connection(
-            Watched { io, watch: Arc::clone(&watch), target, is_broken: |io| io.inner().is_broken() },
+            Watched { io, watch: Arc::clone(&watch), target, is_broken: |io| io.inner().0.lock().is_broken() },
             service,
         );
     // The end of the connection is checked first, so that a connection that has ended is not reported as late.
@@ -385,7 +355,7 @@ async fn exchange(
         return Some((io, target.resume(&parts.read_buf)));
     }
     if !is_whole && ends_with_it.load(Ordering::Relaxed) {
-        io.inner().cut();
+        io.inner().0.lock().cut();
     } else if may_linger {
         watch.remote.set_idle(true);
         let lingering = tokio::time::timeout(LINGER, linger(io));
@@ -397,7 +367,7 @@ async fn exchange(
 /// Reads what the client still sends, and ignores it, until the client closes the connection too. If a connection is
 /// closed while there are unread bytes, the system resets it. The client may then lose a response that it has not read
 /// yet, because most clients send their whole request first.
-async fn linger(mut io: TokioIo<Io>) {
+async fn linger(mut io: TokioIo<SharedIo>) {
     let _already = poll_fn(|cx| Pin::new(&mut io).poll_shutdown(cx)).await;
     let mut skipped = vec![0; 16 << 10];
     loop {
@@ -421,6 +391,7 @@ fn log_end(ended: hyper::Result<()>) {
 #[cfg(test)]
 mod tests {
     use super::super::body::{ahead_of_client, buffered, chunked};
+    use super::super::socket::Cut;
     use super::super::{BoundListener, Ending};
     use super::*;
     use bytes::Bytes;
@@ -429,6 +400,7 @@ mod tests {
     use http_body_util::BodyExt;
     use std::cell::Cell;
     use tokio::io::AsyncReadExt;
+    use tokio::net::TcpStream;
     use tokio::sync::mpsc;
     use tokio::time::Instant;
 

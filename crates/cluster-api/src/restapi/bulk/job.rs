@@ -5,6 +5,7 @@ use super::order::Turn;
 use crate::restapi::pin_list::{Content, Line, REQUESTS};
 use crate::restapi::query::{Pairs, first};
 use cluster_component::component::ShardedOrder;
+use cluster_component::patience;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
@@ -105,10 +106,10 @@ impl Job {
 
     /// This is a task, so that it does not keep its turn while its client is not reading.
     async fn pin_alone(self: Arc<Self>, cid: Cid, pairs: Pairs) -> Result<(), String> {
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(patience::carry(async move {
             let _turn = LARGE_REQUESTS.acquire().await;
             self.pin(cid, pairs).await
-        });
+        }));
         AbortOnDropHandle::new(task).await.map_err(|error| error.to_string())?
     }
 

@@ -1,0 +1,97 @@
+//! Finds out whether the client of a request [has given up](cluster_component::patience).
+
+use super::socket::Io;
+use cluster_component::patience;
+use http::HeaderMap;
+use http::header::USER_AGENT;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The header that says for how many milliseconds the client waits. A partition can hide that it has closed its connection.
+const TIMEOUT_HEADER: &str = "x-timeout-ms";
+
+/// A client that half-closes, as `nc -N` does, looks like one that has left. Libraries do not do that, and most name themselves.
+/// Any other client counts as waiting for this time, which is more than a peer waits for a member.
+const HALF_CLOSED_FOR: Duration = Duration::from_secs(3);
+
+/// A client that waits for an answer, at most until this is dropped.
+pub(super) struct Waiting {
+    io: Weak<Mutex<Io>>,
+    since: Instant,
+    timeout: Option<Duration>,
+    can_half_close: bool,
+}
+
+impl Waiting {
+    /// Lets this task work for the client of a request.
+    pub(super) fn begin(io: Weak<Mutex<Io>>, headers: &HeaderMap, answers_half_closed: bool) -> Arc<Self> {
+        let millis = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let waiting = Arc::new(Self {
+            io,
+            since: Instant::now(),
+            timeout: millis.map(Duration::from_millis),
+            can_half_close: answers_half_closed && !headers.contains_key(USER_AGENT),
+        });
+        let weak = Arc::downgrade(&waiting);
+        patience::begin_call(Arc::new(move || weak.upgrade().is_none_or(|waiting| waiting.has_given_up())));
+        waiting
+    }
+
+    fn has_given_up(&self) -> bool {
+        let waited = self.since.elapsed();
+        let has_ended = self.io.upgrade().is_none_or(|io| io.lock().has_ended());
+        self.timeout.is_some_and(|timeout| waited >= timeout)
+            || has_ended && (!self.can_half_close || waited >= HALF_CLOSED_FOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{BoundListener, Handler, Limits, RequestBody, ResponseBody, buffered, serve};
+    use super::*;
+    use cluster_component::tasks::TaskScope;
+    use cluster_testkit::tasks::TokioSpawn;
+    use http::{Request, Response};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    /// Answers whether another task finds that the client has given up.
+    struct Asking;
+
+    impl Handler for Asking {
+        const ANSWERS_HALF_CLOSED: bool = true;
+
+        async fn handle(self: Arc<Self>, _: Arc<str>, _: Request<RequestBody>) -> Response<ResponseBody> {
+            let asked = tokio::spawn(patience::carry(async { patience::has_given_up() }));
+            Response::new(buffered(asked.await.expect("asked").to_string()))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_has_given_up_after_its_timeout_or_if_a_library_has_closed_the_connection() {
+        for (header, closes, has_given_up) in [
+            ("User-Agent: curl", false, false),
+            ("User-Agent: curl", true, true),
+            ("Accept: */*", true, false),
+            ("X-Timeout-Ms: 600000", false, false),
+            ("X-Timeout-Ms: 0", false, true),
+        ] {
+            let listener = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
+            let address = listener.address().to_string().replace("/ip4/", "").replace("/tcp/", ":");
+            let mut client = tokio::net::TcpStream::connect(&address).await.expect("connected");
+            client.write_all(format!("DELETE / HTTP/1.0\r\n{header}\r\n\r\n").as_bytes()).await.expect("sent");
+            if closes {
+                client.shutdown().await.expect("half closed");
+            }
+
+            let tasks = TaskScope::new(Arc::new(TokioSpawn));
+            serve(listener, Limits::default(), Arc::new(Asking), &tasks);
+
+            let mut answer = String::new();
+            client.read_to_string(&mut answer).await.expect("read");
+            assert!(answer.ends_with(&has_given_up.to_string()), "{header}, {closes}: {answer}");
+            tasks.stop().await;
+        }
+    }
+}
