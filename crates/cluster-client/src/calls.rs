@@ -46,8 +46,7 @@ fn pins(path: &str) -> String {
 
 impl Client {
     pub(crate) async fn list<T: DeserializeOwned + Send + 'static>(&self, ask: Ask) -> Result<Values<T>, ClientError> {
-        let deadline = self.deadline();
-        values_of(self.send_whole(&ask).await?, deadline).await
+        values_of(self.send_whole(&ask).await?).await
     }
 
     /// Returns information about the peer itself.
@@ -436,14 +435,13 @@ impl Client {
     /// See [`ClientError`]. A peer without dry runs does not get the list.
     pub async fn unpin_list_dry_run(&self, list: Vec<u8>) -> Result<Values<LineResult>, ClientError> {
         let ask = Ask { body: list.into(), ..Ask::new(Method::DELETE, "/pins?dry-run=true") };
-        let deadline = self.deadline();
         let response = self.send_whole(&ask.needing(Feature::DryRun)).await?;
         if response.status().is_success() && !is_dry_run(response.headers()) {
             let text = "an older peer behind the same address has ignored the dry run, and can have removed pins: \
                         see `pin trash`";
             return Err(ClientError::Answer(text.into()));
         }
-        values_of(response, deadline).await
+        values_of(response).await
     }
 
     /// Follows the change feed. The first event is a heartbeat. The stream ends when the peer stops.

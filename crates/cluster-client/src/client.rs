@@ -210,11 +210,6 @@ impl Client {
         ClientBuilder::default()
     }
 
-    /// The deadline of an exchange that begins now.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.timeout.map(|limit| Instant::now() + limit)
-    }
-
     /// Sends a request to the hosts in their order, until one answers. The next host is tried when there was no
     /// response: the host could not be reached, the connection broke, or the timeout passed. A response with an error
     /// ends the search.
@@ -254,9 +249,10 @@ impl Client {
         let request = self.request(ask, body)?;
         tracing::debug!("{} {host}{}", ask.method, ask.target);
         let exchange = self.transport.exchange(host, request);
-        let response = match self.timeout {
+        let deadline = self.timeout.map(|limit| Instant::now() + limit);
+        let mut response = match deadline {
             None => exchange.await,
-            Some(limit) => tokio::time::timeout(limit, exchange).await.unwrap_or_else(|_| {
+            Some(deadline) => tokio::time::timeout_at(deadline, exchange).await.unwrap_or_else(|_| {
                 let text = format!("{} \"{host}{}\": context deadline exceeded", ask.method, ask.target);
                 Err(ClientError::Transport(text))
             }),
@@ -265,6 +261,7 @@ impl Client {
         if let Some(report) = &self.on_warning {
             response.headers().get_all(WARNING).iter().for_each(|value| report(&warning_text(value)));
         }
+        response.extensions_mut().insert(Deadline(deadline));
         not_elsewhere(host, response)
     }
 
@@ -299,13 +296,12 @@ impl Client {
     /// Sends a request without an upload, and reads the response as a whole. Returns `None` if the peer answers that
     /// there is no content.
     pub(crate) async fn call<T: DeserializeOwned>(&self, ask: Ask) -> Result<Option<T>, ClientError> {
-        let deadline = self.deadline();
         let response = self.send_whole(&ask).await?;
         let status = response.status();
         if status == StatusCode::NO_CONTENT || status == StatusCode::ACCEPTED {
             return Ok(None);
         }
-        let body = whole(response, deadline).await?;
+        let body = whole(response).await?;
         if status.is_client_error() || status.is_server_error() {
             return Err(api_error(status, &body));
         }
@@ -343,8 +339,17 @@ pub(crate) fn body_of(bytes: Bytes) -> RequestBody {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
+/// The end of the timeout of an exchange. Each host that is tried gets all of it.
+#[derive(Clone, Copy)]
+struct Deadline(Option<Instant>);
+
+pub(crate) fn deadline_of(response: &Response<Incoming>) -> Option<Instant> {
+    response.extensions().get::<Deadline>()?.0
+}
+
 /// Reads a response as a whole.
-pub(crate) async fn whole(response: Response<Incoming>, deadline: Option<Instant>) -> Result<Bytes, ClientError> {
+pub(crate) async fn whole(response: Response<Incoming>) -> Result<Bytes, ClientError> {
+    let deadline = deadline_of(&response);
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
     let body = until(deadline, body).await?.map_err(|e| ClientError::Transport(e.to_string()))?.to_bytes();
     tracing::debug!(body = %String::from_utf8_lossy(&body), "read");
@@ -409,5 +414,29 @@ mod tests {
         let error = client.id().await.expect_err("redirected").to_string();
 
         assert!(error.contains("redirects to https://peer.example/id"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn the_next_host_gets_the_whole_timeout_and_learns_it() {
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let timeout = Duration::from_secs(2);
+        let mut client = Client::builder().timeout(timeout);
+        for listener in &listeners {
+            client = client.url(&format!("http://{}", listener.local_addr().expect("bound"))).expect("a URL");
+        }
+        let [_silent, answering] = listeners;
+        let heard = std::thread::spawn(move || {
+            let (mut stream, _) = answering.accept().expect("a client");
+            let mut request = [0; 4096];
+            let length = stream.read(&mut request).expect("read");
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").expect("answered");
+            String::from_utf8_lossy(&request[..length]).to_lowercase()
+        });
+        let begun = Instant::now();
+
+        let response = client.build().expect("built").send_whole(&Ask::get("/id")).await.expect("an answer");
+
+        assert!(deadline_of(&response) >= Some(begun + timeout * 2));
+        assert!(heard.join().expect("heard").contains("x-timeout-ms: 2000\r\n"));
     }
 }

@@ -1,7 +1,7 @@
 //! Reads pinned content. A path is `/ipfs/<cid>/<name>…`, and its CID must be in the pinset.
 
 use crate::calls::escape_path;
-use crate::client::{Ask, Client, api_error, until, whole};
+use crate::client::{Ask, Client, api_error, deadline_of, until, whole};
 use crate::error::ClientError;
 use crate::stream::{Values, values_of};
 use bytes::Bytes;
@@ -49,21 +49,20 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn ls(&self, path: &str) -> Result<Values<DirectoryEntry>, ClientError> {
-        let deadline = self.deadline();
         let response = self.send_whole(&Ask::get(format!("/ls{}", escape_path(path)))).await?;
-        values_of(response, deadline).await.map_err(explain_missing_route)
+        values_of(response).await.map_err(explain_missing_route)
     }
 
     async fn download(&self, target: String) -> Result<Values<Bytes>, ClientError> {
-        let deadline = self.deadline();
         let response = self.send_whole(&Ask::get(target)).await?;
         if response.status() != StatusCode::OK {
-            return Err(explain_missing_route(api_error(response.status(), &whole(response, deadline).await?)));
+            return Err(explain_missing_route(api_error(response.status(), &whole(response).await?)));
         }
         // The login page of a reverse proxy must not pass for the content.
         if !response.headers().contains_key(CONTENT_DISPOSITION) {
             return Err(ClientError::Answer("it is not a download: check that the host is a peer's REST API".into()));
         }
+        let deadline = deadline_of(&response);
         let pieces = stream::try_unfold(response.into_body().into_data_stream(), move |mut body| async move {
             let piece = until(deadline, body.try_next()).await?.map_err(|error| {
                 ClientError::Transport(format!("the download is incomplete: {error} (retry, or see the peer's log)"))

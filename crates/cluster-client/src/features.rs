@@ -48,7 +48,7 @@ impl Client {
             let is_supported = match (response.status(), feature) {
                 (StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, _) => false,
                 (status, _) if !status.is_success() => {
-                    return Err(api_error(status, &whole(response, self.deadline()).await?));
+                    return Err(api_error(status, &whole(response).await?));
                 }
                 (status, Feature::Accounts) => status == StatusCode::NO_CONTENT,
                 (_, Feature::DryRun) => is_dry_run(response.headers()),

@@ -83,10 +83,9 @@ impl Client {
         let target = parameters
             .iter()
             .fold(start.to_owned(), |all, (name, value)| format!("{all}&{}={}", escape(name), escape(value)));
-        let deadline = self.deadline();
         let response = self.send_whole(&Ask::get(target)).await?;
         let cursor = response.headers().get("x-next-cursor").and_then(|cursor| cursor.to_str().ok()).map(str::to_owned);
-        let results = values_of(response, deadline).await?;
+        let results = values_of(response).await?;
         let cannot =
             || ClientError::Local("this peer cannot search: it runs an earlier version, or Go IPFS Cluster".into());
         Ok(Page { results, next_cursor: Some(cursor.ok_or_else(cannot)?).filter(|cursor| !cursor.is_empty()) })

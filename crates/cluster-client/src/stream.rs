@@ -1,6 +1,6 @@
 //! Responses that are streams: JSON values one after the other, and errors in the trailers after them.
 
-use crate::client::{Ask, Client, MakeBody, api_error, until, whole};
+use crate::client::{Ask, Client, MakeBody, api_error, deadline_of, until, whole};
 use crate::error::ClientError;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{BoxStream, StreamExt};
@@ -24,24 +24,21 @@ impl Client {
         ask: Ask,
         body: MakeBody<'_>,
     ) -> Result<Values<T>, ClientError> {
-        let deadline = self.deadline();
         let response = self.send(&ask, body).await?;
-        values_of(response, deadline).await
+        values_of(response).await
     }
 }
 
 /// The values of a response, or its error.
 pub(crate) async fn values_of<T: DeserializeOwned + Send + 'static>(
     response: Response<Incoming>,
-    deadline: Option<Instant>,
 ) -> Result<Values<T>, ClientError> {
+    let deadline = deadline_of(&response);
     let status = response.status();
     match status {
         StatusCode::OK => Ok(values(response.into_body(), deadline)),
         StatusCode::NO_CONTENT => Ok(futures::stream::empty().boxed()),
-        _ if status.is_client_error() || status.is_server_error() => {
-            Err(api_error(status, &whole(response, deadline).await?))
-        }
+        _ if status.is_client_error() || status.is_server_error() => Err(api_error(status, &whole(response).await?)),
         _ => Err(ClientError::Answer("expected streaming response with code 200/204".into())),
     }
 }
