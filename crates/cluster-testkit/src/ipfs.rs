@@ -215,7 +215,8 @@ impl FakeConnector {
         self.report(Damage::Unknown);
     }
 
-    fn report(&self, damage: Damage) {
+    /// Lets the connector report damage.
+    pub fn report(&self, damage: Damage) {
         // Without a reader, the peer is not running: it compares its pins with the daemon when it starts.
         let _unread = self.reader.lock().as_ref().map(|reader| reader.unbounded_send(damage));
     }

@@ -138,11 +138,9 @@ impl MainCluster {
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
         let is_member = !has_left && !unknown;
-        let Loss { only_copies, scattered } = self.loss_without(peer, is_member).await?;
+        let Loss { only_copies, doubts } = self.loss_without(peer, is_member).await?;
         let uncounted = (is_member && self.lacks_pinset()).then(|| UNCOUNTED.into());
-        let scattered =
-            scattered.map(|pin| format!("pins without a copy, such as {pin}, can need blocks that only it has"));
-        let waiting = uncounted.into_iter().chain(scattered).map(Waiting::without_pins).collect();
+        let waiting = uncounted.into_iter().chain(doubts).map(Waiting::without_pins).collect();
         Ok(DrainProgress {
             peer: Some(peer),
             peername,

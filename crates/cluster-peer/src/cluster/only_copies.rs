@@ -19,8 +19,8 @@ use std::sync::Arc;
 pub(super) struct Loss {
     /// How many of its pins no other peer holds.
     pub(super) only_copies: u64,
-    /// If there are none: a pin for which its drain would wait.
-    pub(super) scattered: Option<Cid>,
+    /// If there are none: why it can still be needed.
+    pub(super) doubts: Vec<String>,
 }
 
 impl MainCluster {
@@ -53,8 +53,16 @@ impl MainCluster {
             };
             count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
         }
-        let is_open = count == 0 && can_keep && is_any_lacking;
-        Ok(Loss { only_copies: count, scattered: if is_open { self.scattered_at(peer).await? } else { None } })
+        let mut doubts = Vec::new();
+        if count == 0 && can_keep && is_any_lacking {
+            let text = |pin| format!("pins without a copy, such as {pin}, can need blocks that only it has");
+            doubts.extend(self.scattered_at(peer).await?.map(text));
+        }
+        if count == 0 && is_member && !self.state.is_empty()? {
+            let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
+            doubts.extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.map(text));
+        }
+        Ok(Loss { only_copies: count, doubts })
     }
 
     /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster

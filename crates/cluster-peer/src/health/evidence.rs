@@ -91,6 +91,13 @@ impl Health {
         of_peers.into_iter().chain(of_stores).flatten().collect()
     }
 
+    /// One of these peers that can have lost copies which its statuses still count.
+    pub(crate) async fn unsure_of_copies(&self, peers: impl Iterator<Item = PeerId>) -> Option<PeerId> {
+        let is_doubt = |problem: &Problem| matches!(problem.kind, ProblemKind::DaemonWarning | ProblemKind::NoEvidence);
+        let ask = async |peer| self.of_stores(peer).await.iter().any(is_doubt).then_some(peer);
+        join_all(peers.filter(|peer| self.matters(peer).unwrap_or(true)).map(ask)).await.into_iter().flatten().next()
+    }
+
     async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {
         let of_other = |problem: Problem| {
             // This peer still takes changes.

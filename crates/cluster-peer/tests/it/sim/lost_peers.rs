@@ -296,3 +296,22 @@ fn the_only_copies_of_a_stopped_peer_include_one_that_was_moving_but_none_that_h
         1
     );
 }
+
+#[test]
+fn a_stopped_peer_can_be_needed_while_another_holder_checks_all_its_copies() {
+    let mut cluster = Cluster::of(3, &setup(-1, -1));
+    cluster.pin(0, 1);
+    cluster.run(10);
+    let stopped = cluster.id(2);
+    cluster.crash(2);
+    cluster.run(120);
+    let doubts = |cluster: &Cluster| {
+        cluster.ask(0, move |c| async move { c.peer_drain(stopped, None).await }).expect("progress").waiting.len()
+    };
+    assert_eq!(doubts(&cluster), 0);
+
+    cluster.peers[1].daemon.report(cluster_component::component::Damage::Untraced);
+    cluster.run(1);
+
+    assert_eq!(doubts(&cluster), 1);
+}
