@@ -13,6 +13,7 @@ use dag::check::{CheckWalk, Checked};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The number of blocks that a walk reads at a time. They are all that it has in memory.
@@ -91,14 +92,26 @@ impl IpfsHttp {
         pace: Option<Pace>,
         checked: Option<Checked>,
     ) -> Result<Option<Verified>, ConnectorError> {
-        // A refusal can be a passing one, so it must not let the copy count at its word.
+        let has_damage = &AtomicBool::new(false);
         let read = |cid| async move {
-            match self.stored_of(pin.cid, cid).await? {
+            let stored = self.stored_of(pin.cid, cid).await?;
+            // At once, because the check can fail or be cancelled later. It ends here if this is the root.
+            if stored.is_damage() && cid != pin.cid {
+                has_damage.store(true, Ordering::Relaxed);
+                self.note_damaged(pin);
+            }
+            match stored {
+                // A refusal can be a passing one, so it must not let the copy count at its word.
                 Stored::Hidden => Err(ConnectorError::Forbidden(HIDDEN.into())),
                 stored => Ok(stored),
             }
         };
-        let mut verified = walk(pin, pace, checked, read).await?;
+        let mut verified = match walk(pin, pace, checked, read).await {
+            Err(_) if has_damage.load(Ordering::Relaxed) => {
+                return Ok(Some(Verified { damaged: 1, ..Verified::default() }));
+            }
+            verified => verified?,
+        };
         if let Some(verified) = verified.as_mut().filter(|verified| verified.is_whole()) {
             verified.damaged = u64::from(self.cover_is_damaged(pin).await?);
         }
@@ -106,10 +119,16 @@ impl IpfsHttp {
             Some(found) if found.is_whole() => self.damaged.remove(&pin.cid),
             // Content that is neither stored nor pinned needs no repair: an ordinary pin fetches it faster.
             Some(found) if found.blocks == 0 && self.is_absent(pin).await? => {}
-            Some(_) if self.damaged.insert(&pin.cid) => self.report_damaged_blocks(),
-            _ => {}
+            Some(_) => self.note_damaged(pin),
+            None => {}
         }
         Ok(verified)
+    }
+
+    fn note_damaged(&self, pin: &Pin) {
+        if self.damaged.insert(&pin.cid) {
+            self.report_damaged_blocks();
+        }
     }
 
     /// A warning for each of [`CHECKS`] that does not reach the daemon's commands. Its ping shows a daemon that is down.

@@ -311,3 +311,20 @@ async fn a_block_is_proven_absent_only_next_to_the_root_of_a_pin() {
     kubo.world().lost.insert(pin.cid.to_string());
     assert_eq!(connector.stored_links(&absent, false).await, StoredLinks::Unknown);
 }
+
+#[tokio::test]
+async fn damage_counts_also_if_its_check_fails_later() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let leaves = numbered(300, 10);
+    let root = dag::shard::node(&Vec::from_iter(leaves.iter().map(|leaf| *leaf.cid)));
+    let pin = Pin::new(Cid(root.cid), PinOptions::default());
+    store(&*connector, &[Block::verified(pin.cid, root.data)]).await;
+    connector.pin(&pin, None).await.expect("pinned");
+    leaves.iter().for_each(|leaf| corrupt(&kubo, leaf));
+    let call = format!("POST /api/v0/block/get?arg={}&offline=true", leaves[150].cid);
+    kubo.world().scripted.insert(call, Scripted { status: 502, headers: Vec::new(), body: "Bad Gateway".into() });
+
+    assert_eq!(damaged(&connector, &pin).await, Some(1));
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unknown));
+}
