@@ -1,4 +1,4 @@
-//! Reports copies with a block that the daemon's own denylist has. It neither serves that block, nor lets this peer check it.
+//! Reports copies with a block that the daemon's own denylist has. It does not let this peer check that block, or those below it.
 
 use super::IpfsHttp;
 use super::verify::Stored;
@@ -28,19 +28,24 @@ impl IpfsHttp {
         stored
     }
 
-    /// Names a copy that is still denied, and counts.
+    /// Names a copy that counts, and is denied or was until now. Checks have skipped it, so they are repeated then.
     pub(super) async fn denial_warning(&self) -> Option<String> {
         let denied = self.denied.lock().clone();
+        let mut allowed = None;
         for (root, block) in denied {
-            if self.stored(block).await.is_err() && self.can_count(root).await {
-                return Some(format!(
-                    "the copy of {root} cannot be read, because the IPFS daemon denies its block {block}: remove that rule. If \
-                     it is wanted, unpin the content, and then add the rule again"
-                ));
+            if self.can_count(root).await {
+                if self.stored(block).await.is_err() {
+                    return Some(format!(
+                        "the copy of {root} cannot be checked, because the IPFS daemon denies its block {block}: remove that \
+                         rule. If it is wanted, unpin the content, and then add the rule again"
+                    ));
+                }
+                self.report_damaged_blocks();
+                allowed = Some(root);
             }
             self.denied.lock().remove(&root);
         }
-        None
+        allowed.map(|root| format!("the copy of {root} is not denied any more, and is being checked"))
     }
 
     /// The daemon does not say whether it has pinned a denied root. Its status is unknown then, but lists call it pinned.

@@ -122,7 +122,9 @@ async fn a_block_that_the_daemon_denies_fails_the_check_and_starts_no_repair() {
     assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
     kubo.world().scripted.insert(call, denial());
     assert!(connector.warnings().await.expect("asked").concat().contains("denies its block"));
-    assert_eq!(connector.warnings().await, Ok(Vec::new()), "the rule is gone");
+    assert!(connector.warnings().await.expect("asked").concat().contains("is being checked"), "the rule is gone");
+    assert_eq!(connector.damage().next().now_or_never(), Some(Some(Damage::Untraced)));
+    assert_eq!(connector.warnings().await, Ok(Vec::new()));
 }
 
 #[tokio::test]

@@ -68,9 +68,13 @@ impl Integrity {
 
     async fn read_copy(&self, pin: &Pin, reading: &Reading) -> Result<Option<Verified>, ConnectorError> {
         let verified = match &reading.pass {
-            Some(pass) => pass.verify(pin, reading.pace.clone()).await?,
-            None => self.connector.verify(pin, reading.pace.clone()).await?,
+            Some(pass) => pass.verify(pin, reading.pace.clone()).await,
+            None => self.connector.verify(pin, reading.pace.clone()).await,
         };
+        if verified.as_ref().is_err_and(ConnectorError::is_blocked) {
+            self.note_denial();
+        }
+        let verified = verified?;
         self.metrics.checked_bytes.inc_by(verified.map_or(0, |verified| verified.bytes));
         Ok(verified)
     }

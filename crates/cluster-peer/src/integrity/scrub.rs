@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -63,6 +64,8 @@ pub(super) struct Scrub {
     untraced: Notify,
     /// How often it has, since the last finished search began.
     findings: Mutex<u64>,
+    /// Whether the daemon has denied a block of a copy. Its connector remembers that only until this peer stops.
+    was_denied: AtomicBool,
 }
 
 /// What survives a restart, as JSON.
@@ -135,12 +138,19 @@ impl Integrity {
         self.scrub.untraced.notify_one();
     }
 
+    /// Has all copies checked after the next start.
+    pub(super) fn note_denial(&self) {
+        if !self.scrub.was_denied.swap(true, Ordering::SeqCst) {
+            self.count_findings(|findings| findings);
+        }
+    }
+
     fn count_findings(&self, count: impl FnOnce(u64) -> u64) {
         blocking(|| {
             let mut findings = self.scrub.findings.lock();
             *findings = count(*findings);
-            if let Err(error) = UNTRACED.set(&*self.durable, Some(&(*findings > 0))).and_then(|()| self.durable.sync())
-            {
+            let is_due = *findings > 0 || self.scrub.was_denied.load(Ordering::SeqCst);
+            if let Err(error) = UNTRACED.set(&*self.durable, Some(&is_due)).and_then(|()| self.durable.sync()) {
                 tracing::warn!(%error, "cannot store whether all copies must be checked");
             }
         });

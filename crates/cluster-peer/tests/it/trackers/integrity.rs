@@ -475,3 +475,22 @@ async fn all_copies_are_checked_at_a_daemon_with_another_id() {
         assert_eq!(tracker.status(&cid(0)).await.status.error.contains("is damaged"), is_replaced);
     }
 }
+
+#[tokio::test]
+async fn a_copy_whose_check_was_denied_is_checked_after_the_next_start() {
+    let (world, is_elsewhere) = holding(1).await;
+    let (tracker, tasks) = world.start(on_disk).await;
+    pass(&world, 2).await;
+    world.daemon.world().uncheckable.insert(cid(0), ConnectorError::Blocked("denied".into()));
+    let _reports = tracker.verify(Vec::new());
+    pass(&world, 2).await;
+    tasks.stop().await;
+    world.daemon.world().uncheckable.clear();
+    is_elsewhere.store(false, Ordering::SeqCst);
+    world.daemon.corrupt(cid(0));
+
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 60).await;
+
+    assert!(tracker.status(&cid(0)).await.status.error.contains("is damaged"));
+}
