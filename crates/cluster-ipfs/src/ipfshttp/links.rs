@@ -30,7 +30,9 @@ impl IpfsHttp {
             },
             // The daemon says the same while its disk is away.
             Stored::Missing => match self.try_disk().await? {
-                Disk::Present if !*self.are_roots_unknown.borrow() => StoredLinks::Absent,
+                Disk::Present if !self.has_lost_blocks_lately() && !*self.are_roots_unknown.borrow() => {
+                    StoredLinks::Absent
+                }
                 Disk::Present | Disk::Untried => StoredLinks::Unproven,
                 Disk::Lacks(_) => StoredLinks::Unknown,
             },

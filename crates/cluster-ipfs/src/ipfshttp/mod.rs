@@ -11,6 +11,7 @@ mod gc_roots;
 mod hashes;
 mod import;
 mod links;
+mod losses;
 mod pins;
 mod purge;
 mod repair;

@@ -117,7 +117,13 @@ impl IpfsHttp {
 
     pub(super) async fn run(self: Arc<Self>) {
         let id = self.wait_for_daemon().await;
-        futures::join!(self.watch(id), self.keep_connected(), self.watch_roots(), self.watch_pins_lost());
+        futures::join!(
+            self.watch(id),
+            self.keep_connected(),
+            self.watch_roots(),
+            self.watch_pins_lost(),
+            self.note_losses()
+        );
     }
 }
 

@@ -330,3 +330,28 @@ async fn damage_counts_also_if_its_check_fails_later() {
     assert_eq!(damaged(&connector, &pin).await, Some(1));
     assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unknown));
 }
+
+#[tokio::test]
+async fn a_daemon_that_has_lost_blocks_proves_no_absence_after_their_repair_and_a_restart() {
+    let kubo = FakeKubo::start();
+    let folder = tempfile::tempdir().expect("a folder");
+    let new_connector = || {
+        let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+        let clock = Arc::new(ManualClock::default());
+        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
+        Arc::new(IpfsHttp::new(config, parts).expect("an address").in_folder(folder.path().into()))
+    };
+    let connector = new_connector();
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Arc::clone(&connector).start(&tasks).await.expect("started");
+    let (pin, _) = pinned(&connector).await;
+    let absent = numbered(1, 10)[0].cid;
+    assert_eq!(new_connector().stored_links(&absent, false).await, StoredLinks::Absent);
+
+    kubo.world().lost.insert(pin.cid.to_string());
+    assert_eq!(damaged(&connector, &pin).await, Some(1));
+    connector.pin(&pin, None).await.expect("repaired");
+    eventually("the loss is noted", || folder.path().join("blocks-lost").exists()).await;
+
+    assert_eq!(new_connector().stored_links(&absent, false).await, StoredLinks::Unproven);
+}
