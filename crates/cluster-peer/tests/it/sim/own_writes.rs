@@ -103,29 +103,43 @@ fn an_unpin_waits_for_the_changes_that_the_peer_has_heard_of() {
 }
 
 #[test]
-fn a_removal_whose_client_has_given_up_leaves_a_later_pin() {
-    for gives_up in [false, true] {
+fn a_client_that_has_given_up_gets_a_new_pin_and_removes_none() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+
+    let succeeded = cluster.ask(0, |c| {
+        patience::carry(async move {
+            patience::begin_call(Arc::new(|| true));
+            let pin = cluster_types::Pin::new(cid(1), super::cluster::copies(1));
+            [c.pin(pin).await.is_ok(), c.unpin(&cid(1)).await.is_ok()]
+        })
+    });
+
+    assert_eq!(succeeded, [true, false]);
+    assert!(cluster.stored(0, 1).is_some());
+}
+
+#[test]
+fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made_again() {
+    for is_made_again in [false, true] {
         let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
         cluster.run(30);
         cluster.pin(0, 1);
         cluster.run(5);
         cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
         cluster.run(10);
-        let cut_off = cluster.peers[2].cluster().expect("it runs");
-        let scheduler = cluster.scheduler.clone();
-        let begun = scheduler.now();
-        let removal = async move {
-            patience::begin_call(Arc::new(move || gives_up && scheduler.now() > begun + Duration::from_secs(1)));
-            drop(cut_off.unpin(&cid(1)).await);
-        };
-        cluster.peers[2].serve(&cluster.scheduler, patience::carry(removal));
-        cluster.run(2);
+        for _ in 0..2 {
+            let cut_off = cluster.peers[2].cluster().expect("it runs");
+            cluster.peers[2].serve(&cluster.scheduler, async move { drop(cut_off.unpin(&cid(1)).await) });
+        }
+        cluster.run(4);
 
-        cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
-        cluster.pin(0, 1);
+        if is_made_again {
+            cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+            cluster.pin(0, 1);
+        }
         cluster.net.partition(&[&[0, 1, 2].map(|at| cluster.id(at))]);
         cluster.run(60);
 
-        assert_eq!(cluster.stored(0, 1).is_some(), gives_up);
+        assert_eq!(cluster.stored(0, 1).is_some(), is_made_again);
     }
 }
