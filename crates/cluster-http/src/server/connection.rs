@@ -5,6 +5,7 @@ use super::body::{Arriving, Guarded, RequestBody, ResponseBody, skip_over};
 use super::holding::{hold, may_be_proxied, not_held};
 use super::listener::{BoundListener, Connection};
 use super::patience::Waiting;
+use super::pauses;
 use super::remote::{Direction, Remote};
 use super::slots::Slots;
 use super::socket::{Io, SharedIo};
@@ -161,6 +162,7 @@ pub fn serve_tls(
     handler: Arc<dyn AnyHandler>,
     tasks: &TaskScope,
 ) {
+    pauses::watch();
     let inner = tasks.clone();
     let manner = Manner { tls, limits, slots: admission::connections(limits.connections) };
     tasks.spawn("http-accept", async move { accept_loop(listener, manner, handler, inner).await });
@@ -174,6 +176,7 @@ pub(super) async fn serve_stream(
     handler: Arc<dyn AnyHandler>,
     stopping: CancellationToken,
 ) {
+    pauses::watch();
     converse(Box::new(stream.compat()), Remote::from(&*from), limits, handler, stopping).await;
 }
 

@@ -7,6 +7,7 @@ mod connection;
 mod holding;
 mod listener;
 mod patience;
+mod pauses;
 mod recorder;
 mod remote;
 mod slots;

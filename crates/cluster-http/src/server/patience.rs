@@ -1,5 +1,6 @@
 //! Finds out whether the client of a request [has given up](cluster_component::patience).
 
+use super::pauses;
 use super::socket::Io;
 use cluster_component::patience;
 use http::HeaderMap;
@@ -31,7 +32,7 @@ impl Waiting {
         let waiting = Arc::new(Self {
             io,
             since: Instant::now(),
-            timeout: millis.map(Duration::from_millis),
+            timeout: millis.filter(|millis| *millis > 0).map(Duration::from_millis),
             can_half_close: answers_half_closed && !headers.contains_key(USER_AGENT),
         });
         let weak = Arc::downgrade(&waiting);
@@ -43,6 +44,7 @@ impl Waiting {
         let waited = self.since.elapsed();
         let has_ended = self.io.upgrade().is_none_or(|io| io.lock().has_ended());
         self.timeout.is_some_and(|timeout| waited >= timeout)
+            || pauses::has_held_up(waited)
             || has_ended && (!self.can_half_close || waited >= HALF_CLOSED_FOR)
     }
 }
@@ -68,14 +70,31 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_client_has_given_up_after_its_timeout_and_after_its_answer() {
+        let (_client, server) = tokio::io::duplex(1);
+        let io = Arc::new(Mutex::new(Box::new(server) as Io));
+        let headers = HeaderMap::from_iter([(http::HeaderName::from_static(TIMEOUT_HEADER), 10.into())]);
+        patience::carry(async {
+            drop(Waiting::begin(Arc::downgrade(&io), &headers, true));
+            assert!(patience::has_given_up());
+
+            let _waiting = Waiting::begin(Arc::downgrade(&io), &headers, true);
+            assert!(!patience::has_given_up());
+            tokio::time::advance(Duration::from_millis(10)).await;
+            assert!(patience::has_given_up());
+        })
+        .await;
+    }
+
     #[tokio::test]
-    async fn a_client_has_given_up_after_its_timeout_or_if_a_library_has_closed_the_connection() {
+    async fn a_client_has_given_up_if_a_library_has_closed_the_connection() {
         for (header, closes, has_given_up) in [
             ("User-Agent: curl", false, false),
             ("User-Agent: curl", true, true),
             ("Accept: */*", true, false),
             ("X-Timeout-Ms: 600000", false, false),
-            ("X-Timeout-Ms: 0", false, true),
+            ("X-Timeout-Ms: 0", false, false),
         ] {
             let listener = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
             let address = listener.address().to_string().replace("/ip4/", "").replace("/tcp/", ":");
