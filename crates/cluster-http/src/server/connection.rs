@@ -8,7 +8,7 @@ use super::patience::Waiting;
 use super::pauses;
 use super::remote::{Direction, Remote};
 use super::slots::Slots;
-use super::socket::{Io, SharedIo};
+use super::socket::{Io, ReadAhead, SharedIo};
 use super::target::Target;
 use super::tls::Tls;
 use super::watch::{LastIsSent, Phase, Watch, Watched};
@@ -177,7 +177,7 @@ pub(super) async fn serve_stream(
     stopping: CancellationToken,
 ) {
     pauses::watch();
-    converse(Box::new(stream.compat()), Remote::from(&*from), limits, handler, stopping).await;
+    converse(Box::new(ReadAhead::new(stream.compat())), Remote::from(&*from), limits, handler, stopping).await;
 }
 
 /// How the connections of a listener are served.

@@ -1,7 +1,6 @@
 //! The kinds of connections, and what the system knows about their other ends.
 
 use super::tls::Replayed;
-use cluster_component::ports::Duplex;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -10,11 +9,10 @@ use std::io;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
+use std::task::{Context, Poll, Waker};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, BufReader, Interest, ReadBuf, Ready};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
-use tokio_util::compat::Compat;
 
 /// Any connection. With one type for all, the server is compiled once.
 pub(super) type Io = Box<dyn Cut>;
@@ -31,7 +29,7 @@ pub(super) trait Cut: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     }
 
     /// Whether it knows that the client sends no more.
-    fn has_ended(&self) -> bool {
+    fn has_ended(&mut self) -> bool {
         false
     }
 }
@@ -45,14 +43,14 @@ impl Cut for TcpStream {
         self.peer_addr().is_err()
     }
 
-    fn has_ended(&self) -> bool {
-        is_read_closed(self, self.ready(Interest::READABLE))
+    fn has_ended(&mut self) -> bool {
+        is_read_closed(&*self, self.ready(Interest::READABLE))
     }
 }
 
 impl Cut for UnixStream {
-    fn has_ended(&self) -> bool {
-        is_read_closed(self, self.ready(Interest::READABLE))
+    fn has_ended(&mut self) -> bool {
+        is_read_closed(&*self, self.ready(Interest::READABLE))
     }
 }
 
@@ -61,12 +59,51 @@ impl Cut for TlsStream<Replayed<Io>> {
         self.get_ref().0.io.is_broken()
     }
 
-    fn has_ended(&self) -> bool {
-        self.get_ref().0.io.has_ended()
+    fn has_ended(&mut self) -> bool {
+        self.get_mut().0.io.has_ended()
     }
 }
 
-impl Cut for Compat<Duplex> {}
+/// A libp2p stream, whose end shows only in a read.
+pub(super) struct ReadAhead<S> {
+    stream: BufReader<S>,
+    /// That of the last read. A stream wakes only the latest.
+    waker: Waker,
+}
+
+impl<S: AsyncRead> ReadAhead<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self { stream: BufReader::with_capacity(1, stream), waker: Waker::noop().clone() }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Cut for ReadAhead<S> {
+    fn has_ended(&mut self) -> bool {
+        let next = Pin::new(&mut self.stream).poll_fill_buf(&mut Context::from_waker(&self.waker));
+        matches!(next, Poll::Ready(Ok([]) | Err(_)))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.waker.clone_from(cx.waker());
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
 
 /// Tokio notes the end of a stream also behind bytes that nobody has read, but only in its next turn. It reads a new connection
 /// before that.
@@ -113,5 +150,24 @@ impl AsyncWrite for SharedIo {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.0.lock()).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    #[tokio::test]
+    async fn looking_for_the_end_of_a_stream_takes_none_of_its_bytes() {
+        let (mut client, server) = tokio::io::duplex(8);
+        let mut server = ReadAhead::new(server);
+        client.write_u16(0x0102).await.expect("sent");
+
+        assert!(!server.has_ended());
+        assert_eq!(server.read_u16().await.ok(), Some(0x0102));
+        assert!(!server.has_ended());
+        drop(client);
+        assert!(server.has_ended());
     }
 }
