@@ -20,9 +20,6 @@ use std::time::Duration;
 /// For how long a change is decided again. Raft lets the members take turns, so it normally needs a few attempts.
 const RETRIED_FOR: Duration = Duration::from_secs(30);
 
-/// An attempt that takes longer has met an outage, which can also hide that its client has given up.
-const ATTEMPT_MAX: Duration = Duration::from_secs(3);
-
 const OVERTAKEN: &str = "the change was not made, because this peer had to wait for the cluster, and a later change can have \
                          overtaken it: repeat it if it is still wanted";
 
@@ -30,7 +27,7 @@ const OVERTAKEN: &str = "the change was not made, because this peer had to wait 
 const RECORDS_AT_ONCE: usize = 256;
 
 const GIVEN_UP: &str = "the change was not made, because its client has closed the connection or timed out, or this peer was \
-                        paused: repeat it, and keep the connection open until the answer";
+                        paused or cut off: repeat it, and keep the connection open until the answer";
 
 /// What a caller of [`PinLog::change`] has decided.
 pub(crate) struct Change<T> {
@@ -206,6 +203,7 @@ impl PinLog {
                     }
                     // After the decision, so that all it has read is older than what the client does next.
                     let can_undo = !names.is_empty() || is_any_pinned && !decision.edits.iter().all(follows_root);
+                    // The calls that wait behind this one do not notice the outage themselves.
                     if can_undo && was_held_up {
                         return Err(ConsensusError::Busy(OVERTAKEN.into())).inspect_err(fail).map_err(Into::into);
                     }
@@ -236,7 +234,7 @@ impl PinLog {
                 is_synced = true;
             }
             requests = self.read_all(cids).await?;
-            was_held_up |= self.clock.now().mono > attempted + ATTEMPT_MAX;
+            was_held_up |= self.clock.now().mono > attempted + patience::OUTAGE_MIN;
         }
         let error = ConsensusError::Busy(format!(
             "cannot change {}: other peers keep changing it, or their pinset differs (retry, or check `ipfs-cluster-ctl health`)",

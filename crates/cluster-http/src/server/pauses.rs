@@ -1,14 +1,12 @@
 //! Notices that this process has not run, as in a frozen container or while its machine swaps. Requests have then waited unread
 //! for an unknown time.
 
+use cluster_component::patience::OUTAGE_MIN;
 use parking_lot::Mutex;
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(500);
-
-/// A longer time without a tick is a pause.
-const PAUSE_MIN: Duration = Duration::from_secs(3);
 
 /// The requests from a pause are read within this time after its end.
 const READ_WITHIN: Duration = Duration::from_secs(1);
@@ -23,7 +21,7 @@ struct Ticks {
 
 impl Ticks {
     fn tick(&mut self, now: Instant) {
-        if now > std::mem::replace(&mut self.last, now) + PAUSE_MIN {
+        if now > std::mem::replace(&mut self.last, now) + OUTAGE_MIN {
             self.resumed = Some(now);
         }
     }

@@ -10,6 +10,7 @@ use cluster_component::allowance::Allowance;
 use cluster_component::component::ChooseOwners;
 use cluster_component::component::{PartsHold, ShardedOrder};
 use cluster_component::errors::ClusterError;
+use cluster_component::patience;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
@@ -80,7 +81,7 @@ impl Shard {
             };
             let _nobody_waits = outcome.send(ended);
         };
-        tasks.spawn_isolated("add-shard", tasks.until_stopped(Box::pin(task)));
+        tasks.spawn_isolated("add-shard", tasks.until_stopped(Box::pin(patience::carry(task))));
         Self { allocations, blocks, stored: Some(received), links: Vec::new(), size: 0 }
     }
 

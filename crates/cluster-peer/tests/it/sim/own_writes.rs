@@ -3,8 +3,9 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Accounts as _, Pins as _};
+use cluster_component::component::{Accounts as _, Pins as _, SharedSettings as _};
 use cluster_component::patience;
+use cluster_types::{Pin, PinOptions};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ fn a_pin_that_is_made_again_at_another_peer_replaces_the_acknowledged_one() {
     for first in 0..3 {
         cluster.run(5);
         for (at, copies) in [(first, 2), ((first + 1) % 3, 1)] {
-            let pin = cluster_types::Pin::new(cid(1), super::cluster::copies(copies));
+            let pin = Pin::new(cid(1), super::cluster::copies(copies));
             cluster.ask(at, |c| async move { c.pin(pin).await }).expect("pinned");
         }
         cluster.run(5);
@@ -109,7 +110,7 @@ fn a_client_that_has_given_up_gets_a_new_pin_and_removes_none() {
     let succeeded = cluster.ask(0, |c| {
         patience::carry(async move {
             patience::begin_call(Arc::new(|| true));
-            let pin = cluster_types::Pin::new(cid(1), super::cluster::copies(1));
+            let pin = Pin::new(cid(1), super::cluster::copies(1));
             [c.pin(pin).await.is_ok(), c.unpin(&cid(1)).await.is_ok()]
         })
     });
@@ -142,4 +143,58 @@ fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made
 
         assert_eq!(cluster.stored(0, 1).is_some(), is_made_again);
     }
+}
+
+/// A call whose client seems to wait.
+fn for_client(call: impl Future) -> impl Future<Output = ()> {
+    patience::carry(async move {
+        patience::begin_call(Arc::new(|| false));
+        drop(call.await);
+    })
+}
+
+#[test]
+fn an_update_that_has_waited_for_the_cluster_does_not_replace_a_later_pin() {
+    let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
+    cluster.run(30);
+    cluster.pin(0, 1);
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.run(10);
+    let cut_off = cluster.peers[2].cluster().expect("it runs");
+    let update =
+        Pin::new(cid(2), PinOptions { pin_update: Some(cid(1)), name: "late".into(), ..PinOptions::default() });
+    cluster.peers[2].serve(&cluster.scheduler, for_client(async move { cut_off.pin(update).await }));
+    cluster.run(4);
+    cluster.pin(0, 2);
+    let later = cluster.stored(0, 2);
+
+    cluster.net.partition(&[&[0, 1, 2].map(|at| cluster.id(at))]);
+    cluster.run(60);
+
+    assert_eq!(cluster.stored(0, 2), later);
+}
+
+#[test]
+fn a_setting_that_has_waited_for_the_cluster_does_not_replace_a_later_one() {
+    let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
+    let set = |at: usize, value: &'static str| {
+        let peer = cluster.peers[at].cluster().expect("it runs");
+        let change = [("trash_retention".to_owned(), value.into())].into();
+        cluster.peers[at].serve(&cluster.scheduler, for_client(async move { peer.change_settings(change).await }));
+        cluster.run(3);
+    };
+    let stored =
+        || cluster.peers[0].consensus().state().records(cluster_component::config::Settings::PREFIX).expect("read");
+    cluster.run(30);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.run(10);
+    set(2, "1h");
+    set(0, "99h");
+    let later = stored();
+
+    cluster.net.partition(&[&[0, 1, 2].map(|at| cluster.id(at))]);
+    cluster.run(60);
+
+    assert_eq!((later.len(), stored()), (1, later));
 }
