@@ -77,7 +77,7 @@ impl MainCluster {
         let this = Arc::clone(self);
         let unplaced = self.planner.placed(Arc::new(|at| is_unplaced(at.minimum, &at.peers))).err_into();
         let unplaced = unplaced.map_ok(move |pins| pins.iter().filter_map(|pin| this.unplaced_report(pin)).collect());
-        let reports = stream::iter([Ok(self.audit_reports().await)]).chain(unplaced);
+        let reports = stream::iter([Ok(self.audit_reports().await), Ok(self.pinset_reports().await?)]).chain(unplaced);
         Ok((peers.into_iter().map(|peer| (peer, Vec::new())).collect(), reports.boxed()))
     }
 
@@ -98,6 +98,15 @@ impl MainCluster {
         let below = Vec::from_iter(pins.iter().filter(|part| is_below_root(part, root)).map(|part| part.cid));
         let reports = [self.part_reports(&whole, &missing, UNPINNED), self.part_reports(&whole, &below, BELOW_ROOT)];
         Ok((pins, reports.concat()))
+    }
+
+    /// A check of all pins says nothing about those that the pinset has lost.
+    async fn pinset_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
+        let lost = self.parts.connector.check_has_pins().await.err().map(|error| error.to_string());
+        let is_removed = self.health.is_pinset_removed()? && self.roster.present().await?.len() <= 1;
+        let removed = is_removed.then(|| "it was removed by `state cleanup`".to_owned());
+        let report = |cause| self.own_report(None, CheckResult::Failed, format!("the pinset can lack pins: {cause}"));
+        Ok(Vec::from_iter(lost.or(removed).map(report)))
     }
 
     async fn audit_reports(&self) -> Vec<CopyCheck> {

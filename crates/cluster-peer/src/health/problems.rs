@@ -26,7 +26,7 @@ impl Health {
             add(ProblemKind::Removed, REMOVED.to_owned());
         }
         let is_alone = peers.iter().filter(|member| member.state != Presence::Missing).count() <= 1;
-        if is_alone && self.state.is_empty()? && former::since(&*self.store)?.is_some() {
+        if is_alone && self.is_pinset_removed()? {
             let advice = "connect it to the other members, import the pinset, or begin a new one with a pin";
             add(
                 ProblemKind::PinsetRemoved,
@@ -65,6 +65,11 @@ impl Health {
         }
         problems.extend(self.roster.quorum().await?.problem().map(|text| Problem::new(ProblemKind::NoMajority, text)));
         Ok(problems)
+    }
+
+    /// Whether this peer has no pins since a cleanup.
+    pub(crate) fn is_pinset_removed(&self) -> Result<bool, ClusterError> {
+        Ok(self.state.is_empty()? && former::since(&*self.store)?.is_some())
     }
 
     pub(super) fn pin_problems(&self, copies: &Copies, facts: &Facts) -> Result<Vec<Problem>, ClusterError> {

@@ -221,3 +221,15 @@ fn proc_the_content_of_a_pin_that_only_a_lost_datastore_had_is_not_collected() {
     std::fs::remove_file(cluster.folder(0).join("embedded/pins-lost")).expect("removed");
     cluster.read_everything();
 }
+
+#[test]
+fn proc_verify_fails_at_a_peer_that_has_lost_its_pinset() {
+    let mut cluster = Cluster::filled("crdt", 1, 1);
+    cluster.stop_all();
+    std::fs::rename(cluster.folder(0).join("fjall"), cluster.shelf.path().join("fjall")).expect("moved");
+    cluster.peers[0] = Some(Peer::start(cluster.folder(0)));
+
+    let run = cluster.peer(0).ctl(&["verify", "--all"]);
+
+    assert!(run.code == 3 && run.stdout.contains("the pinset can lack pins"), "{run:?}");
+}
