@@ -115,7 +115,7 @@ impl Health {
         Ok(())
     }
 
-    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list is too long, or pauses
+    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list is too long, fails, or pauses
     /// for longer than `pause_max`.
     async fn examine_pins(
         &self,
@@ -129,7 +129,8 @@ impl Health {
             (self.rpc.stream::<Cluster::StatusAll>(Target::Local, statuses), facts.up().copied().collect());
         loop {
             let Some(page) = in_time(&*self.clock, pause_max, pages.next()).await else { return Ok(false) };
-            let Some(mut page) = page.transpose()? else { return Ok(true) };
+            let Some(page) = page else { return Ok(true) };
+            let Ok(mut page) = page else { return Ok(false) };
             if examined >= PINS_MAX {
                 return Ok(false);
             }

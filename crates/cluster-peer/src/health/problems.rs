@@ -115,8 +115,7 @@ impl Health {
             1 => Problem::new(kind, format!("1 pin has {text}")),
             _ => Problem::new(kind, format!("{pins} pins have {text}")).of_pins(pins),
         });
-        let partial =
-            "not all queued pins were examined, because they are very many or a peer is slow: ask again later";
+        let partial = "not all queued pins were examined, because they are very many, or a peer is slow or cannot list them: ask again later";
         Ok(counted.chain(copies.is_partial.then(|| Problem::new(ProblemKind::NoEvidence, partial))).collect())
     }
 
