@@ -5,7 +5,7 @@ use super::{CALL_TIMEOUT, CALLS_AT_ONCE, Census, Question};
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target, UnaryMethod};
 use cluster_component::tasks::blocking;
-use cluster_types::copies::{CopyState, PeerCopy};
+use cluster_types::copies::{CopyState, PeerCopy, Reason};
 use cluster_types::integrity::ConfirmRequest;
 use cluster_types::{Cid, Holding, PeerId, PinInfo, PinInfoShort};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -142,6 +142,9 @@ impl Census {
                     PeerCopy { state: if is_checking { CopyState::Checking } else { copy.state }, ..copy }
                 };
                 answer.copies.into_iter().map(copy).collect()
+            }
+            Err(error) if error.is_unknown_call() && self.has_reported_damage(&peer) => {
+                return Err(CopyState::Damaged(Reason::Other));
             }
             // After any other error, such as that of a busy peer, its word must not count.
             Err(error) if error.is_unknown_call() => self.statuses(peer, cids).await?,

@@ -2,6 +2,7 @@
 //! `cluster_types::copies`, and the calls in `asking` and `versions`. `links` asks about single blocks.
 
 mod asking;
+mod damaged;
 pub(crate) mod links;
 mod versions;
 

@@ -47,7 +47,8 @@ impl MainCluster {
     }
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
-        let needing = match self.health.is_reference(peer).await? {
+        let is_reference = self.health.is_reference(peer).await?;
+        let needing = match is_reference {
             true => self.depending_on_reference(peer).await?.first().map(|pin| ("a Go peer", *pin)),
             false if self.roster.is_voter(&peer) && self.census.withholds_links(peer).await => {
                 self.scattered_at(peer).await?.map(|pin| ("an earlier build", pin))
@@ -61,7 +62,12 @@ impl MainCluster {
             );
             return Err(ClusterError::Invalid(text).into());
         }
-        self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await
+        let gc = self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await?;
+        // A peer that was migrated since must lose its record, too.
+        if is_reference || self.census.has_reported_damage(&peer) {
+            self.pin_log.log_records(Vec::from_iter(self.census.damage_record(&peer, &gc))).await?;
+        }
+        Ok(gc)
     }
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {

@@ -31,6 +31,9 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(4);
 /// The row of the table `peer` that is removed to try the datastore. It never exists.
 const PROBE: &[u8] = b"probe";
 
+const REPORTED_DAMAGE: &str = "a garbage collection has found a damaged copy, which a Go peer does not repair: run `ipfs pin \
+                               verify` at its daemon, add that content again, and repeat `ipfs-cluster-ctl ipfs gc`";
+
 impl Health {
     /// The problems of this peer that others cannot see.
     pub(crate) async fn own_problems(&self, readiness: Result<(), ClusterError>, workers: &Workers) -> Vec<Problem> {
@@ -132,7 +135,8 @@ impl Health {
                 reported(ProblemKind::Backups, backups.problems)
             }),
         );
-        <[_; 4]>::from(answers).concat()
+        let damage = self.census.has_reported_damage(&peer).then(|| REPORTED_DAMAGE.to_owned());
+        [<[_; 4]>::from(answers).concat(), reported(ProblemKind::DaemonWarning, Vec::from_iter(damage))].concat()
     }
 
     /// Judges the answer of a peer about a `subject`.

@@ -10,7 +10,7 @@ pub(super) async fn run(context: &Context, local: bool) -> Result<(), Failure> {
     collected.show(context.encoding);
     if collected.peer_map.values().flat_map(|peer| &peer.keys).any(RepoGcKey::reports_damage) {
         eprintln!(
-            "a pinned copy is damaged: its peer is looking for it (`ipfs-cluster-ctl verify --all` is faster; if that finds nothing, restart the IPFS daemon)"
+            "a pinned copy is damaged: its peer is looking for it, unless it is a Go peer (`ipfs-cluster-ctl verify --all` is faster; if that finds nothing, restart the IPFS daemon)"
         );
     }
     let peers = collected.peer_map.len();

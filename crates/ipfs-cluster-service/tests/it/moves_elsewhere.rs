@@ -113,3 +113,24 @@ fn proc_a_peer_of_the_reference_keeps_its_copy_until_the_new_holder_has_one() {
     until(&reference, &["status", "--local", &item], |_| !first.kubo.world().recursive.contains(&item));
     assert!(places[0].kubo.world().recursive.contains(&item));
 }
+
+#[test]
+fn proc_damage_that_a_collection_finds_at_a_peer_of_the_reference_counts_until_one_succeeds() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, places) = mixed_places(theirs());
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peers = places.each_ref().map(|place| Peer::start(place.path()));
+    peers.iter().for_each(|peer| can_choose(peer, 3));
+    let body = r#"{"Error":"could not retrieve links for bafkqaaa"}"#.into();
+    let damage = cluster_testkit::kubo::Scripted { status: 200, headers: Vec::new(), body };
+    first.kubo.world().scripted.insert("POST /api/v0/repo/gc?stream-errors=true".into(), damage);
+
+    for is_damaged in [true, false] {
+        peers[0].ctl(&["ipfs", "gc"]);
+
+        let health = peers[0].ctl(&["health"]);
+        assert_eq!(health.stdout.contains("a Go peer does not repair"), is_damaged, "{health:?}");
+    }
+}
