@@ -65,7 +65,8 @@ impl fmt::Debug for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Adds a host. Hosts are tried in the order in which they were added.
+    /// Adds a host. Hosts are tried in the order in which they were added. A change other than an upload goes only to the
+    /// first that is ready.
     #[must_use]
     pub fn host(mut self, host: Host) -> Self {
         self.hosts.push((host, String::new()));
@@ -212,11 +213,14 @@ impl Client {
 
     /// Sends a request to the hosts in their order, until one answers. The next host is tried when there was no
     /// response: the host could not be reached, the connection broke, or the timeout passed. A response with an error
-    /// ends the search.
+    /// ends the search. A change goes to one host only: without a response it can still take effect, and undo what the caller
+    /// does after its repetition.
     pub(crate) async fn send(&self, ask: &Ask, body: MakeBody<'_>) -> Result<Response<Incoming>, ClientError> {
         let ask = self.with_owner(ask.clone())?;
         let mut last = ClientError::Local("no API host is configured".into());
-        for (host, prefix) in &self.hosts {
+        let is_repeatable = ask.method.is_safe() || ask.upload_bytes.is_some();
+        let hosts = if is_repeatable { &self.hosts[..] } else { std::slice::from_ref(self.host_for_change().await) };
+        for (host, prefix) in hosts {
             let ask = &Ask { target: format!("{prefix}{}", ask.target), ..ask.clone() };
             let body = body().await.map_err(|error| match (&last, error) {
                 (ClientError::Transport(why), ClientError::Local(text)) => {
@@ -237,6 +241,24 @@ impl Client {
             }
         }
         Err(last)
+    }
+
+    /// The first host that is ready, or else the first that answers, or else the last. The reference lacks the route, and counts
+    /// as ready.
+    async fn host_for_change(&self) -> &(Host, String) {
+        let mut unready = None;
+        let last = self.hosts.len() - 1;
+        for (at, entry @ (host, prefix)) in self.hosts.iter().enumerate() {
+            if at == last && unready.is_none() {
+                break;
+            }
+            match self.exchange(host, &Ask::get(format!("{prefix}/health/ready")), body_of(Bytes::new())).await {
+                Ok(response) if response.status().is_server_error() => unready = unready.or(Some(entry)),
+                Err(error @ ClientError::Transport(_)) => tracing::debug!(%error, "cannot reach the host"),
+                _ => return entry,
+            }
+        }
+        unready.unwrap_or(&self.hosts[last])
     }
 
     /// Sends a request to one host. Its target includes the host's prefix.
@@ -438,5 +460,35 @@ mod tests {
 
         assert!(deadline_of(&response) >= Some(begun + timeout * 2));
         assert!(heard.join().expect("heard").contains("x-timeout-ms: 2000\r\n"));
+    }
+
+    /// For each host: the status with which it says whether it is ready, if any. None of them answers the change.
+    #[tokio::test]
+    async fn a_change_goes_only_to_the_first_host_that_is_ready_or_else_answers() {
+        for (statuses, chosen) in [(["204", "204"], 0), (["", "204"], 1), (["503", "404"], 1), (["503", ""], 0)] {
+            let (sender, changed) = std::sync::mpsc::channel();
+            let mut client = Client::builder();
+            for (number, status) in statuses.into_iter().enumerate() {
+                let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+                client = client.url(&format!("http://{}", listener.local_addr().expect("bound"))).expect("a URL");
+                let sender = sender.clone();
+                std::thread::spawn(move || {
+                    for mut stream in listener.incoming().flatten() {
+                        let mut request = [0; 4096];
+                        let _length = stream.read(&mut request).expect("read");
+                        if request.starts_with(b"DELETE") {
+                            sender.send(number).expect("the test waits");
+                        } else if !status.is_empty() {
+                            write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n").expect("answered");
+                        }
+                    }
+                });
+            }
+
+            let sent = client.build().expect("built").send_whole(&Ask::new(Method::DELETE, "/pins/x")).await;
+
+            assert!(matches!(sent, Err(ClientError::Transport(_))));
+            assert_eq!(Vec::from_iter(changed.try_iter()), [chosen], "{statuses:?}");
+        }
     }
 }
