@@ -4,10 +4,11 @@
 //! A group is logged whole or not at all. So a peer whose answer was lost learns all its verdicts by proposing the
 //! group again.
 
+use crate::machine::Machine;
 use crate::runtime::Instant;
 use crate::types::{Group, Member};
 use bytes::Bytes;
-use cluster_component::component::{Basis, Decision, Draft, StateRead, Subject, Verdict};
+use cluster_component::component::{Basis, Decision, Draft, Subject, Verdict};
 use cluster_component::errors::StateError;
 use cluster_types::Cid;
 use std::collections::HashMap;
@@ -30,6 +31,8 @@ const RECORDS: &[u8] = &[0];
 pub(crate) struct Proposed {
     pub(crate) group: Group,
     pub(crate) bases: Vec<Vec<Basis>>,
+    /// For each of these, how many entries its peer had applied. Earlier versions do not say that.
+    pub(crate) seen: Vec<u64>,
 }
 
 impl Proposed {
@@ -43,12 +46,12 @@ impl Proposed {
     }
 
     /// `None` if the [bases](Self::written_bases) are invalid.
-    pub(crate) fn read(group: Group, of_cids: &[Bytes], of_records: &[Bytes]) -> Option<Self> {
+    pub(crate) fn read(group: Group, of_cids: &[Bytes], of_records: &[Bytes], seen: Vec<u64>) -> Option<Self> {
         let mut bases: Vec<Vec<Basis>> = of_cids.iter().map(|bytes| read_bases(bytes)).collect::<Option<_>>()?;
         for (at, bytes) in of_records.iter().enumerate() {
             bases.get_mut(at)?.extend(read_bases(bytes)?);
         }
-        Some(Self { group, bases })
+        Some(Self { group, bases, seen })
     }
 }
 
@@ -99,25 +102,24 @@ struct Refused {
 
 impl Judge {
     /// Returns the positions of the outdated changes of each group. The state must have the whole log.
-    pub(crate) fn judge<S: StateRead + ?Sized>(
-        &mut self,
-        state: &S,
-        groups: &[&Proposed],
-    ) -> Result<Vec<Vec<u32>>, StateError> {
+    pub(crate) fn judge(&mut self, machine: &Machine, groups: &[&Proposed]) -> Result<Vec<Vec<u32>>, StateError> {
         let now = Instant::now();
         self.0.retain(|_, queue| {
             queue.retain(|one| now - one.last < ATTEMPTED_WITHIN && one.as_the_first < ATTEMPTS_OF_THE_FIRST);
             !queue.is_empty()
         });
-        let mut draft = Draft::new(state);
+        let mut draft = Draft::new(machine.state());
         let mut verdicts = Vec::new();
-        for Proposed { group, bases } in groups {
+        for Proposed { group, bases, seen } in groups {
             let mut outdated = Vec::new();
             let bases = bases.iter().map(Vec::as_slice).chain(std::iter::repeat(&[][..]));
             for ((position, edits), bases) in (0..).zip(group.read_each()).zip(bases) {
                 let is_next =
                     bases.iter().filter_map(|basis| self.first_for(&basis.subject)).all(|first| first == group.from);
-                let is_current = is_next && draft.add(Decision { bases: bases.to_vec(), edits })? == Verdict::Applied;
+                let is_overtaken = |seen: &u64| bases.iter().any(|basis| can_be_restored(machine, basis, *seen));
+                let is_current = is_next
+                    && !seen.get(position as usize).is_some_and(is_overtaken)
+                    && draft.add(Decision { bases: bases.to_vec(), edits })? == Verdict::Applied;
                 outdated.extend((!is_current).then_some(position));
                 for basis in bases {
                     self.note(&basis.subject, group.from, is_current, now);
@@ -147,4 +149,10 @@ impl Judge {
             None => queue.push(Refused { member, last: now, refusals: 1, as_the_first: 0 }),
         }
     }
+}
+
+/// Whether the requests of a basis can have been removed since, even if they are the same now.
+fn can_be_restored(machine: &Machine, basis: &Basis, seen: u64) -> bool {
+    let has_requests = basis.digest != [0; 16];
+    has_requests && matches!(&basis.subject, Subject::Cid(cid) if machine.can_have_removed(cid, seen))
 }

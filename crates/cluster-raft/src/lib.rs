@@ -27,6 +27,7 @@ mod members;
 mod network;
 pub mod offline;
 mod proposer;
+mod removals;
 mod runtime;
 mod snapshot;
 #[cfg(test)]

@@ -4,14 +4,15 @@
 use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
 use crate::log::{Backing, LogError, LogStore};
+use crate::removals::Removals;
 use crate::snapshot::{SnapshotError, SnapshotFile, Snapshots};
 use crate::types::{FormError, LogId, Member, Membership, StorageError, TypeConfig, decode, encode_as, has_edits};
 use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State};
 use cluster_component::errors::StateError;
 use cluster_component::tasks::blocking;
-use cluster_types::Edit;
 use cluster_types::store::{Datastore, StoreError};
+use cluster_types::{Cid, Edit};
 use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, Entry, EntryPayload, OptionalSend, RaftLogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
@@ -41,6 +42,10 @@ pub(crate) struct Mark {
 impl Mark {
     pub(crate) fn encode(&self) -> Result<Bytes, FormError> {
         encode_as(self, self.has_edits)
+    }
+
+    fn position(&self) -> u64 {
+        self.applied.map_or(0, |id| id.index + 1)
     }
 
     /// Moves the mark past these entries. Returns their changes, without those that took effect before.
@@ -101,6 +106,7 @@ pub(crate) struct Machine {
     /// Held while a snapshot is built.
     building: Mutex<()>,
     mark: Mutex<Mark>,
+    removals: Mutex<Removals>,
     changes: broadcast::Sender<PinsetChange>,
 }
 
@@ -128,11 +134,21 @@ impl Machine {
             mark = restore(&*state, &meta, &file)?;
         }
         snapshots.cover(mark.applied);
-        Ok(Self { state, snapshots, building: Mutex::default(), mark: Mutex::new(mark), changes })
+        let removals = Mutex::new(Removals::since(mark.position()));
+        Ok(Self { state, snapshots, building: Mutex::default(), mark: Mutex::new(mark), removals, changes })
     }
 
     pub(crate) fn mark(&self) -> Mark {
         self.mark.lock().clone()
+    }
+
+    /// How many entries were applied.
+    pub(crate) fn position(&self) -> u64 {
+        self.mark.lock().position()
+    }
+
+    pub(crate) fn can_have_removed(&self, cid: &Cid, after: u64) -> bool {
+        self.removals.lock().can_have(cid, after)
     }
 
     /// The number of the last group of a peer that was applied.
@@ -168,7 +184,7 @@ impl Machine {
     pub(crate) fn catch_up(&self, log: &LogStore) -> Result<(), MachineError> {
         const AT_ONCE: u64 = 64;
         let Some(committed) = log.committed()? else { return Ok(()) };
-        let mut next = self.mark().applied.map_or(0, |id| id.index + 1);
+        let mut next = self.position();
         while next <= committed.index {
             let entries = log.entries(next..(committed.index + 1).min(next + AT_ONCE), usize::MAX)?;
             let Some(last) = entries.last().map(|entry| entry.get_log_id().index) else { break };
@@ -181,7 +197,7 @@ impl Machine {
     /// Returns the changes of the entries that are not applied, and the mark after them.
     pub(crate) fn rest(&self, log: &LogStore) -> Result<(Mark, Vec<Edit>), MachineError> {
         let mut mark = self.mark();
-        let next = mark.applied.map_or(0, |id| id.index + 1);
+        let next = mark.position();
         let changes = mark.pass(log.entries(next.., usize::MAX)?);
         Ok((mark, changes))
     }
@@ -189,6 +205,7 @@ impl Machine {
     fn apply(&self, entries: impl IntoIterator<Item = Entry<TypeConfig>>) -> Result<usize, MachineError> {
         let (mut mark, mut count) = (self.mark(), 0);
         let changes = mark.pass(entries.into_iter().inspect(|_| count += 1));
+        self.removals.lock().note(&changes, mark.position());
         let changes = self.state.edit(changes, mark.encode()?)?;
         *self.mark.lock() = mark;
         for change in changes {
@@ -203,6 +220,7 @@ impl Machine {
         // The snapshot comes first: after a crash, the pinset is restored from it.
         self.snapshots.take_up(meta.clone(), &file)?;
         let mark = restore(&*self.state, meta, &file)?;
+        *self.removals.lock() = Removals::since(mark.position());
         *self.mark.lock() = mark;
         let _nobody_listens = self.changes.send(PinsetChange::Resync);
         Ok(())

@@ -40,8 +40,8 @@ type Caller = oneshot::Sender<Result<Verdict, ConsensusError>>;
 
 /// A request to the proposer.
 pub(crate) enum Order {
-    /// A change that was requested at this peer.
-    Own(Change, Vec<Basis>, Caller),
+    /// A change that was requested at this peer, when it had applied this many entries.
+    Own(Change, Vec<Basis>, u64, Caller),
     /// A group from another peer, which takes this one for the leader.
     Forwarded(Proposed, oneshot::Sender<Answer>),
 }
@@ -83,17 +83,18 @@ struct Gathered {
 struct Own {
     encoded: BytesMut,
     bases: Vec<Basis>,
+    seen: u64,
     caller: Caller,
 }
 
 impl Gathered {
     fn take(&mut self, order: Order) {
         match order {
-            Order::Own(change, bases, caller) => {
+            Order::Own(change, bases, seen, caller) => {
                 let mut encoded = BytesMut::new();
                 Group::write(&mut encoded, &change);
                 self.bytes += encoded.len();
-                self.own.push(Own { encoded, bases, caller });
+                self.own.push(Own { encoded, bases, seen, caller });
             }
             Order::Forwarded(proposed, answer) => {
                 self.bytes += proposed.group.changes.len();
@@ -157,7 +158,8 @@ impl Proposer {
         let changes = own.iter().map(|own| &own.encoded[..]).collect::<Vec<_>>().concat().into();
         let has_bases = own.iter().any(|own| !own.bases.is_empty());
         let bases = own.iter().filter(|_| has_bases).map(|own| own.bases.clone()).collect();
-        Some(Proposed { group: Group { from: self.me, number: self.number, changes }, bases })
+        let seen = own.iter().filter(|_| has_bases).map(|own| own.seen).collect();
+        Some(Proposed { group: Group { from: self.me, number: self.number, changes }, bases, seen })
     }
 
     /// Answers the forwarded groups. Returns what has become of the own one, unless it must be retried.
@@ -254,7 +256,7 @@ impl Proposer {
             let original = |at: usize| (0..at).find(|earlier| name(*earlier) == name(at)).unwrap_or(at);
             let new: Vec<usize> = (0..groups.len()).filter(|at| is_new(at) && original(*at) == *at).collect();
             let unjudged: Vec<&Proposed> = new.iter().map(|at| groups[*at]).collect();
-            let verdicts = blocking(|| self.judge.judge(self.machine.state(), &unjudged));
+            let verdicts = blocking(|| self.judge.judge(&self.machine, &unjudged));
             for (at, positions) in new.into_iter().zip(verdicts.map_err(|error| Failed::Other(error.to_string()))?) {
                 outdated[at] = positions;
             }
@@ -301,7 +303,9 @@ impl Proposer {
     async fn forward(&self, leader: Member, proposed: &Proposed) -> Result<Judged, Failed> {
         let Group { from, number, changes } = proposed.group.clone();
         let (bases, record_bases) = proposed.written_bases();
-        let message = Message::Propose { from, number, changes, bases, record_bases, cluster: self.machine.cluster() };
+        let seen = proposed.seen.clone();
+        let message =
+            Message::Propose { from, number, changes, bases, record_bases, seen, cluster: self.machine.cluster() };
         // Order: an answer goes before a change of leader.
         let answer = tokio::select! {
             biased;

@@ -97,6 +97,9 @@ pub(crate) enum Message {
         /// The same for records, if any change has such bases. Versions that judge only CIDs ignore them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         record_bases: Vec<Bytes>,
+        /// For each change, how many entries its peer had applied. Earlier versions ignore that.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        seen: Vec<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cluster: Option<ClusterId>,
     },
@@ -276,6 +279,7 @@ mod tests {
                     changes,
                     bases: Vec::from_iter(cluster.map(|_| Bytes::new())),
                     record_bases: Vec::from_iter(cluster.map(|_| Bytes::new())),
+                    seen: Vec::from_iter(cluster.map(|_| 6)),
                     cluster,
                 },
             ]

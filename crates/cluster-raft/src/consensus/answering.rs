@@ -90,13 +90,13 @@ impl RaftConsensus {
                     running.engine.install_full_snapshot(vote, openraft::Snapshot { meta, snapshot: file }).await,
                 )
             }
-            Message::Propose { from, number, changes, bases, record_bases, cluster } => {
+            Message::Propose { from, number, changes, bases, record_bases, seen, cluster } => {
                 // Either this peer has just been elected and has not applied the identity yet, or it has lost its data
                 // and founded another cluster, which has none yet. There the changes would be lost.
                 if cluster.is_some() && cluster != running.machine.cluster() {
                     return Ok(Answer::NotLeader(None));
                 }
-                let Some(group) = Proposed::read(Group { from, number, changes }, &bases, &record_bases) else {
+                let Some(group) = Proposed::read(Group { from, number, changes }, &bases, &record_bases, seen) else {
                     return Ok(refused(&"the basis of a change is invalid"));
                 };
                 let (answer, answered) = oneshot::channel();

@@ -142,7 +142,7 @@ impl RaftConsensus {
         let Ok(running) = self.running() else { return };
         let (me, mut metrics) = (self.me(), running.engine.metrics());
         // If it is not confirmed in time, it may still be committed later. So the same one is proposed again.
-        let group = Proposed { group: naming_group(), bases: Vec::new() };
+        let group = Proposed { group: naming_group(), bases: Vec::new(), seen: Vec::new() };
         while running.machine.cluster().is_none() {
             if metrics.wait_for(|now| now.current_leader == Some(me)).await.is_err() {
                 return;

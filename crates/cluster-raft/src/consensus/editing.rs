@@ -37,6 +37,7 @@ impl RaftConsensus {
     ) -> Result<Vec<Verdict>, ConsensusError> {
         let mut edits = decisions.iter().flat_map(|decision| &decision.edits);
         edits.try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
+        let seen = running.machine.position();
         let judging = *self.judging_leader.lock();
         let judges_here = leader(&running.engine).is_some_and(|leader| leader != self.me() && Some(leader) != judging);
         if judges_here {
@@ -51,7 +52,7 @@ impl RaftConsensus {
             }
             let mut changes = self.as_changes(running, edits).await?.into_iter();
             let first = changes.next().ok_or_else(|| ConsensusError::Unsupported("a decision needs edits".into()))?;
-            let verdict = self.propose(first, bases).await?;
+            let verdict = self.propose(first, bases, seen).await?;
             for change in changes.filter(|_| verdict == Verdict::Applied) {
                 self.change(change).await?;
             }

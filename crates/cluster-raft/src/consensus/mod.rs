@@ -197,14 +197,14 @@ impl RaftConsensus {
     }
 
     async fn change(&self, change: Change) -> Result<(), ConsensusError> {
-        self.propose(change, Vec::new()).await.map(drop)
+        self.propose(change, Vec::new(), 0).await.map(drop)
     }
 
-    async fn propose(&self, change: Change, bases: Vec<Basis>) -> Result<Verdict, ConsensusError> {
+    async fn propose(&self, change: Change, bases: Vec<Basis>, seen: u64) -> Result<Verdict, ConsensusError> {
         let (answer, answered) = oneshot::channel();
         let Running { orders, log, .. } = self.running()?;
         log.disk.check()?;
-        orders.try_send(Order::Own(change, bases, answer)).map_err(|error| match error {
+        orders.try_send(Order::Own(change, bases, seen, answer)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 ConsensusError::Busy(format!("{QUEUE_MAX} changes are already waiting to be committed: retry later"))
             }

@@ -121,7 +121,7 @@ fn a_client_that_has_given_up_gets_a_new_pin_and_removes_none() {
 
 #[test]
 fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made_again() {
-    for is_made_again in [false, true] {
+    for (is_made_again, is_the_same) in [(false, false), (true, false), (true, true)] {
         let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
         cluster.run(30);
         cluster.pin(0, 1);
@@ -135,8 +135,14 @@ fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made
         cluster.run(4);
 
         if is_made_again {
+            let before = cluster.stored(0, 1).expect("pinned");
             cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
-            cluster.pin(0, 1);
+            if is_the_same {
+                let consensus = cluster.peers[0].consensus();
+                cluster.ask(0, |_| async move { consensus.log_pin(before).await }).expect("restored");
+            } else {
+                cluster.pin(0, 1);
+            }
         }
         cluster.net.partition(&[&[0, 1, 2].map(|at| cluster.id(at))]);
         cluster.run(60);
