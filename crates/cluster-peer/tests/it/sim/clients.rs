@@ -167,6 +167,11 @@ impl Clients {
         }
     }
 
+    /// How often a call has begun or was answered.
+    pub(super) fn moments(&self) -> u64 {
+        self.record.lock().moments
+    }
+
     pub(super) fn uses(&self, cid: &Cid) -> bool {
         self.record.lock().calls.keys().any(|item| uploads::root(*item) == *cid)
     }

@@ -377,10 +377,16 @@ impl World {
     /// The pinsets are the same by now. With raft, they can all lack the end of the log until there is a leader.
     fn check_calls(&self) -> Result<(), String> {
         let peer = self.peers.iter().find(|peer| peer.is_up()).expect("at most one is lost");
-        let consensus = peer.consensus();
-        let synced = self.scheduler.complete(HEALING_MAX, async move { consensus.wait_for_sync().await });
-        synced.ok_or("the pinset never gets in sync")?.map_err(|error| error.to_string())?;
-        self.clients.check(self.rules(), peer)
+        // The peer can lack a change that another has answered while it was catching up.
+        loop {
+            let before = self.clients.moments();
+            let consensus = peer.consensus();
+            let synced = self.scheduler.complete(HEALING_MAX, async move { consensus.wait_for_sync().await });
+            synced.ok_or("the pinset never gets in sync")?.map_err(|error| error.to_string())?;
+            if self.clients.moments() == before {
+                return self.clients.check(self.rules(), peer);
+            }
+        }
     }
 
     /// One random thing happens.
