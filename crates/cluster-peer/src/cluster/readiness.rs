@@ -115,7 +115,7 @@ impl MainCluster {
         let row = first_pinset::awaited(&*self.parts.store)?;
         if row.is_some() || self.state.is_empty()? {
             *self.awaited.lock() = Some(row.unwrap_or_default());
-            self.await_also(self.known_members());
+            self.await_also(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
             self.store_awaited()?;
         }
         Ok(())
@@ -132,6 +132,19 @@ impl MainCluster {
             }
         }
         awaited.len() > before
+    }
+
+    /// A program that only connects, such as `find`, has none, and never returns with the same ID.
+    fn has_address(&self, peer: &PeerId) -> bool {
+        !self.parts.network.addresses_of(peer).is_empty() || self.named_contacts().contains(peer)
+    }
+
+    fn named_contacts(&self) -> Vec<PeerId> {
+        let named = |address: &Multiaddr| match address.iter().last()? {
+            Protocol::P2p(peer) => Some(peer),
+            _ => None,
+        };
+        self.contacts.lock().iter().filter_map(named).collect()
     }
 
     fn store_awaited(&self) -> Result<(), ClusterError> {
@@ -199,13 +212,15 @@ impl MainCluster {
         let has_pins = self.state.is_empty() == Ok(false);
         self.connect_contacts().await;
         let members = self.known_members();
+        let with_address = Vec::from_iter(members.iter().copied().filter(|peer| self.has_address(peer)));
         let (witnesses, named): (Vec<_>, Vec<_>) =
             join_all(members.iter().map(|peer| self.witness(*peer))).await.into_iter().unzip();
         let is_early = self.parts.clock.now().mono < announced_by;
         if self.awaited.lock().is_none() {
             return Some(Arrival::after_restart(&witnesses, is_early));
         }
-        if self.await_also(members.into_iter().chain(named.into_iter().flatten())) {
+        let answering = members.into_iter().zip(&witnesses).filter(|(_, said)| **said != Witness::Down);
+        if self.await_also(answering.map(|(peer, _)| peer).chain(with_address).chain(named.into_iter().flatten())) {
             let _this_run_remembers = self.store_awaited();
             return None;
         }
@@ -221,17 +236,12 @@ impl MainCluster {
     /// Some of the trusted and the awaited peers, those with a connection first.
     pub(super) fn known_members(&self) -> Vec<PeerId> {
         let Parts { network, consensus, rpc, .. } = &self.parts;
-        let contacts = self.contacts.lock().clone();
-        let named = contacts.iter().filter_map(|address| match address.iter().last()? {
-            Protocol::P2p(peer) => Some(peer),
-            _ => None,
-        });
         let mut seen = BTreeSet::from([rpc.me()]);
         let trusted = network
             .connected()
             .into_iter()
             .chain(network.remembered())
-            .chain(named)
+            .chain(self.named_contacts())
             .filter(|peer| consensus.trusts(peer));
         let all = trusted.chain(self.awaited.lock().clone().into_iter().flatten());
         all.filter(|peer| !consensus.has_left(peer) && seen.insert(*peer)).take(ASKED_MAX).collect()

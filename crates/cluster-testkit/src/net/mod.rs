@@ -83,6 +83,7 @@ struct State {
 
 #[derive(Default)]
 struct Host {
+    is_visitor: bool,
     accept: Option<Acceptor>,
     blocks: Option<Arc<dyn LocalBlocks>>,
     topics: BTreeMap<Topic, Vec<Listener>>,
@@ -142,6 +143,11 @@ impl Net {
     pub fn join(&self, me: PeerId) -> Arc<Port> {
         self.state().hosts.insert(me, Host::default());
         Arc::new(Port { net: self.clone(), me })
+    }
+
+    /// Connects a program that has no address, and answers nothing.
+    pub fn visit(&self, visitor: PeerId) {
+        self.state().hosts.insert(visitor, Host { is_visitor: true, ..Host::default() });
     }
 
     /// Disconnects a peer, as a crash does.
@@ -432,7 +438,7 @@ impl Network for Port {
 
     fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
         let state = self.net.state();
-        let number = state.hosts.keys().position(|host| host == peer);
+        let number = state.hosts.iter().position(|(id, host)| id == peer && !host.is_visitor);
         let number = number.and_then(|number| u64::try_from(number + 1).ok());
         number.map(|number| Multiaddr::empty().with(Protocol::Memory(number))).into_iter().collect()
     }

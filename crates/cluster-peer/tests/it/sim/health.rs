@@ -209,3 +209,18 @@ fn a_member_that_ignores_this_peer_differs_also_while_it_takes_changes_of_its_ow
 
     assert!(kinds(&cluster).contains(&ProblemKind::PinsetDiffers));
 }
+
+#[test]
+fn a_new_cluster_does_not_wait_for_the_pinset_of_a_program_that_has_only_connected() {
+    let mut cluster = Cluster::of(1, &setup(-1, -1));
+    let visitor = cluster_testkit::contract::allocator::peer(99);
+    cluster.net.visit(visitor);
+    cluster.run(10);
+    cluster.add_peer(setup(-1, -1));
+    cluster.run(10);
+
+    cluster.net.leave(&visitor);
+    cluster.run(20);
+
+    assert_eq!([0, 1].map(|at| cluster.ask(at, |c| c.health()).expect("a report").problems.len()), [0, 0]);
+}

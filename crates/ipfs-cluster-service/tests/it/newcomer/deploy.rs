@@ -131,7 +131,8 @@ fn proc_the_chart_drains_a_peer_which_joins_again_only_in_a_new_pod() {
     let mut job = shell_with_programs();
     job.env("CLUSTER_HOST", "http://set-0.set.test:9094").env("DENYLISTS", "http://127.0.0.1:9/a");
     let script = repository("deploy/helm/scripts/settings.sh");
-    assert_eq!(first.run(job, &[script.to_str().unwrap(), "scrub_interval", "168h"]).code, 0);
+    let applied = first.run(job, &[script.to_str().unwrap(), "scrub_interval", "168h"]);
+    assert_eq!(applied.code, 0, "{applied:?}");
     second.until(&["config", "get", "scrub_interval"], "168h", 1);
     second.until(&["deny", "ls"], "127.0.0.1:9/a", 1);
 
