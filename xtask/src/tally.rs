@@ -31,17 +31,20 @@ impl Tally {
     pub(crate) fn run(&self, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
         let mut cargo = self.command(args, variables).stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
         let mut unfinished = BTreeSet::new();
+        let mut lines = Vec::new();
         for line in BufReader::new(cargo.stdout.take().context("cargo has no output")?).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
             self.count(&line);
             note_unfinished(&mut unfinished, &line);
             println!("{line}");
+            lines.push(line);
         }
         let status = cargo.wait()?;
         ensure!(
             status.success(),
-            "cargo test {} ended with {status}; unfinished tests: {unfinished:?}",
-            args.join(" ")
+            "cargo test {} ended with {status}; unfinished tests: {unfinished:?}\n{}",
+            args.join(" "),
+            panics(&lines)
         );
         Ok(())
     }
@@ -78,6 +81,12 @@ fn note_unfinished(tests: &mut BTreeSet<String>, line: &str) {
     }
 }
 
+/// The first lines of each panic, for those who see only the end of the output.
+fn panics(lines: &[String]) -> String {
+    let starts = (0..lines.len()).filter(|at| lines[*at].contains(" panicked at "));
+    Vec::from_iter(starts.flat_map(|at| lines[at..].iter().take(4).map(String::as_str))).join("\n")
+}
+
 /// Reads the last line of a test program.
 fn passed_in(line: &str) -> Option<usize> {
     line.strip_prefix("test result: ok. ")?.split_once(" passed")?.0.parse().ok()
@@ -104,6 +113,13 @@ mod tests {
         output.lines().for_each(|line| note_unfinished(&mut tests, line));
 
         assert_eq!(tests, BTreeSet::from(["b".to_owned()]));
+    }
+
+    #[test]
+    fn the_error_repeats_the_beginning_of_a_panic() {
+        let lines = ["failures:", "thread 'a' panicked at a.rs", "failed", "left", "right", "backtrace"];
+
+        assert_eq!(panics(&lines.map(String::from)), lines[1..5].join("\n"));
     }
 
     #[test]
