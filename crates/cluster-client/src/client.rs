@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_types::ErrorBody;
 use futures::future::BoxFuture;
-use http::header::{AUTHORIZATION, LOCATION, TE, USER_AGENT, WARNING};
+use http::header::{AUTHORIZATION, LOCATION, TE, WARNING};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -297,11 +297,8 @@ impl Client {
         let mut request = Request::builder().method(ask.method.clone()).uri(&ask.target);
         // A peer sends late errors in a trailer, but only to clients that accept trailers.
         request = request.header(TE, HeaderValue::from_static("trailers"));
-        // By these two, a peer notices that this client has given up, and can have repeated the request elsewhere.
-        request = request.header(USER_AGENT, HeaderValue::from_static("ipfs-cluster-client"));
-        if let Some(timeout) = self.timeout {
-            request = request.header("x-timeout-ms", timeout.as_millis().to_string());
-        }
+        // The peer then changes no pin after this client has given up, and can have made later changes elsewhere.
+        request = request.header("x-timeout-ms", self.timeout.unwrap_or_default().as_millis().to_string());
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }

@@ -20,14 +20,11 @@ use std::time::Duration;
 /// For how long a change is decided again. Raft lets the members take turns, so it normally needs a few attempts.
 const RETRIED_FOR: Duration = Duration::from_secs(30);
 
-const OVERTAKEN: &str = "the change was not made, because this peer had to wait for the cluster, and a later change can have \
-                         overtaken it: repeat it if it is still wanted";
-
 /// The most records in one change that has nothing else.
 const RECORDS_AT_ONCE: usize = 256;
 
-const GIVEN_UP: &str = "the change was not made, because its client has closed the connection or timed out, or this peer was \
-                        paused or cut off: repeat it, and keep the connection open until the answer";
+const GIVEN_UP: &str = "the change was not made, because its client has closed the connection, or the time in its header \
+                        X-Timeout-Ms has passed: repeat it, and wait for the answer";
 
 /// What a caller of [`PinLog::change`] has decided.
 pub(crate) struct Change<T> {
@@ -191,9 +188,7 @@ impl PinLog {
         let fail = |error: &ConsensusError| turns.iter().for_each(|turn| turn.fail(error));
         let until = self.clock.now().mono + RETRIED_FOR;
         let mut is_synced = false;
-        let mut was_held_up = false;
         loop {
-            let attempted = self.clock.now().mono;
             let read = Vec::from_iter(cids.iter().zip(&requests).map(|(cid, requests)| Basis::of(*cid, requests)));
             let is_any_pinned = requests.iter().any(|requests| !requests.by_owner.is_empty());
             let must_wait = match decide(requests).await {
@@ -203,10 +198,6 @@ impl PinLog {
                     }
                     // After the decision, so that all it has read is older than what the client does next.
                     let can_undo = !names.is_empty() || is_any_pinned && !decision.edits.iter().all(follows_root);
-                    // The calls that wait behind this one do not notice the outage themselves.
-                    if can_undo && was_held_up {
-                        return Err(ConsensusError::Busy(OVERTAKEN.into())).inspect_err(fail).map_err(Into::into);
-                    }
                     if can_undo && patience::has_given_up() {
                         return Err(ClusterError::NotReady(GIVEN_UP));
                     }
@@ -234,7 +225,6 @@ impl PinLog {
                 is_synced = true;
             }
             requests = self.read_all(cids).await?;
-            was_held_up |= self.clock.now().mono > attempted + patience::OUTAGE_MIN;
         }
         let error = ConsensusError::Busy(format!(
             "cannot change {}: other peers keep changing it, or their pinset differs (retry, or check `ipfs-cluster-ctl health`)",

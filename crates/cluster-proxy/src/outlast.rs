@@ -1,6 +1,6 @@
 //! Work that runs to completion after the client disconnects, as in the reference: Kubo's clients and intermediate
-//! proxies may have short timeouts, but the requested operation should still happen. Only pins that
-//! exist are [not changed](patience) any more.
+//! proxies may have short timeouts, but the requested operation should still happen. A client can
+//! [ask otherwise](patience).
 
 use cluster_component::{patience, trace};
 

@@ -320,7 +320,8 @@ impl Proxy {
         }
     }
 
-    /// Checks the options of a command, and answers it within the client's timeout. A new pin is still made.
+    /// Checks the options of a command, and answers it within the client's timeout. A change of the pinset that has
+    /// begun is still completed.
     async fn carry_out<F: Future<Output = Answer>>(
         &self,
         command: &str,

@@ -5,7 +5,6 @@ use super::body::{Arriving, Guarded, RequestBody, ResponseBody, skip_over};
 use super::holding::{hold, may_be_proxied, not_held};
 use super::listener::{BoundListener, Connection};
 use super::patience::Waiting;
-use super::pauses;
 use super::remote::{Direction, Remote};
 use super::slots::Slots;
 use super::socket::{Io, ReadAhead, SharedIo};
@@ -162,7 +161,6 @@ pub fn serve_tls(
     handler: Arc<dyn AnyHandler>,
     tasks: &TaskScope,
 ) {
-    pauses::watch();
     let inner = tasks.clone();
     let manner = Manner { tls, limits, slots: admission::connections(limits.connections) };
     tasks.spawn("http-accept", async move { accept_loop(listener, manner, handler, inner).await });
@@ -176,7 +174,6 @@ pub(super) async fn serve_stream(
     handler: Arc<dyn AnyHandler>,
     stopping: CancellationToken,
 ) {
-    pauses::watch();
     converse(Box::new(ReadAhead::new(stream.compat())), Remote::from(&*from), limits, handler, stopping).await;
 }
 
@@ -281,7 +278,7 @@ async fn exchange(
     let is_old = Arc::clone(&ends_with_it);
     let socket = Arc::downgrade(&io.inner().0);
     let service = service_fn(move |request: Request<Incoming>| {
-        let waiting = Waiting::begin(socket.clone(), request.headers(), answers_half_closed);
+        let waiting = Waiting::begin(&socket, request.headers());
         let (handler, from, watch) = (Arc::clone(&handler), Arc::clone(&from.address), Arc::clone(&answering));
         let (is_old, tunnels) = (Arc::clone(&is_old), Arc::clone(&tunnels));
         async move {

@@ -7,7 +7,6 @@ mod connection;
 mod holding;
 mod listener;
 mod patience;
-mod pauses;
 mod recorder;
 mod remote;
 mod slots;

@@ -1,51 +1,44 @@
 //! Finds out whether the client of a request [has given up](cluster_component::patience).
 
-use super::pauses;
 use super::socket::Io;
-use cluster_component::patience;
+use cluster_component::patience::{self, HasGivenUp};
 use http::HeaderMap;
-use http::header::USER_AGENT;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The header that says for how many milliseconds the client waits. A partition can hide that it has closed its connection.
+/// With this header, a client says that it keeps its connection open while it waits, and for how many milliseconds it does that
+/// at most. Nothing can be concluded about other clients: `nc -N` closes its half and waits, and those of the proxy hang up and
+/// expect their change.
 const TIMEOUT_HEADER: &str = "x-timeout-ms";
-
-/// A client that half-closes, as `nc -N` does, looks like one that has left. Libraries do not do that, and most name themselves.
-/// Any other client counts as waiting for this time, which is more than a peer waits for a member.
-const HALF_CLOSED_FOR: Duration = Duration::from_secs(3);
 
 /// A client that waits for an answer, at most until this is dropped.
 pub(super) struct Waiting {
     io: Weak<Mutex<Io>>,
     since: Instant,
-    timeout: Option<Duration>,
-    can_half_close: bool,
+    /// Zero is none.
+    timeout: Duration,
 }
 
 impl Waiting {
     /// Lets this task work for the client of a request.
-    pub(super) fn begin(io: Weak<Mutex<Io>>, headers: &HeaderMap, answers_half_closed: bool) -> Arc<Self> {
+    pub(super) fn begin(io: &Weak<Mutex<Io>>, headers: &HeaderMap) -> Option<Arc<Self>> {
         let millis = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let waiting = Arc::new(Self {
-            io,
-            since: Instant::now(),
-            timeout: millis.filter(|millis| *millis > 0).map(Duration::from_millis),
-            can_half_close: answers_half_closed && !headers.contains_key(USER_AGENT),
-        });
-        let weak = Arc::downgrade(&waiting);
-        patience::begin_call(Arc::new(move || weak.upgrade().is_none_or(|waiting| waiting.has_given_up())));
+        let timeout = millis.map(Duration::from_millis);
+        let waiting = timeout.map(|timeout| Arc::new(Self { io: Weak::clone(io), since: Instant::now(), timeout }));
+        patience::begin_call(waiting.as_ref().map(Self::watch));
         waiting
     }
 
+    fn watch(self: &Arc<Self>) -> HasGivenUp {
+        let weak = Arc::downgrade(self);
+        Arc::new(move || weak.upgrade().is_none_or(|waiting| waiting.has_given_up()))
+    }
+
     fn has_given_up(&self) -> bool {
-        let waited = self.since.elapsed();
-        let has_ended = self.io.upgrade().is_none_or(|io| io.lock().has_ended());
-        self.timeout.is_some_and(|timeout| waited >= timeout)
-            || pauses::has_held_up(waited)
-            || has_ended && (!self.can_half_close || waited >= HALF_CLOSED_FOR)
+        let is_late = !self.timeout.is_zero() && self.since.elapsed() >= self.timeout;
+        is_late || self.io.upgrade().is_none_or(|io| io.lock().has_ended())
     }
 }
 
@@ -76,23 +69,25 @@ mod tests {
         let io = Arc::new(Mutex::new(Box::new(server) as Io));
         let headers = HeaderMap::from_iter([(http::HeaderName::from_static(TIMEOUT_HEADER), 10.into())]);
         patience::carry(async {
-            drop(Waiting::begin(Arc::downgrade(&io), &headers, true));
+            drop(Waiting::begin(&Arc::downgrade(&io), &headers));
             assert!(patience::has_given_up());
 
-            let _waiting = Waiting::begin(Arc::downgrade(&io), &headers, true);
+            let _waiting = Waiting::begin(&Arc::downgrade(&io), &headers);
             assert!(!patience::has_given_up());
             tokio::time::advance(Duration::from_millis(10)).await;
             assert!(patience::has_given_up());
+
+            drop(Waiting::begin(&Arc::downgrade(&io), &HeaderMap::new()));
+            assert!(!patience::has_given_up());
         })
         .await;
     }
 
     #[tokio::test]
-    async fn a_client_has_given_up_if_a_library_has_closed_the_connection() {
+    async fn a_closed_connection_counts_only_for_a_client_that_has_sent_the_header() {
         for (header, closes, has_given_up) in [
-            ("User-Agent: curl", false, false),
-            ("User-Agent: curl", true, true),
-            ("Accept: */*", true, false),
+            ("User-Agent: curl", true, false),
+            ("X-Timeout-Ms: 0", true, true),
             ("X-Timeout-Ms: 600000", false, false),
             ("X-Timeout-Ms: 0", false, false),
         ] {

@@ -24,7 +24,6 @@ use bytes::Bytes;
 use cluster_component::component::{Basis, Decision, Verdict};
 use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, State, StateRead};
 use cluster_component::errors::{ConsensusError, StartError};
-use cluster_component::patience;
 use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::TaskScope;
 use cluster_types::store::Datastore;
@@ -120,16 +119,6 @@ impl Running {
     fn progress(&self) -> u64 {
         let applied = self.engine.metrics().borrow().last_applied.map_or(0, |id| id.index);
         applied + self.machine.snapshots().handled()
-    }
-
-    /// Does work for which a client can be waiting, and notes it if the log stands still meanwhile.
-    async fn serve<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = Box::pin(work);
-        if let Some(done) = self.runtime.enter(self.while_it_moves(patience::OUTAGE_MIN, &mut work)).await {
-            return done;
-        }
-        patience::note_outage();
-        self.runtime.enter(work).await
     }
 
     /// Waits for `awaited` as long as this peer makes progress, since a large pinset takes its time. Returns `None` if
@@ -407,12 +396,12 @@ impl Consensus for RaftConsensus {
 
     async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
         let running = self.running()?;
-        running.serve(self.propose_edits(&running, edits)).await
+        running.runtime.enter(self.propose_edits(&running, edits)).await
     }
 
     async fn log_decisions(&self, decisions: Vec<Decision>) -> Result<Vec<Verdict>, ConsensusError> {
         let running = self.running()?;
-        running.serve(self.propose_decisions(&running, decisions)).await
+        running.runtime.enter(self.propose_decisions(&running, decisions)).await
     }
 
     fn state(&self) -> Arc<dyn StateRead> {
@@ -466,7 +455,7 @@ impl Consensus for RaftConsensus {
 
     async fn wait_for_sync(&self) -> Result<(), ConsensusError> {
         let running = self.running()?;
-        running.log.disk.unless_failing(running.serve(self.catch_up(&running))).await?
+        running.log.disk.unless_failing(running.runtime.enter(self.catch_up(&running))).await?
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -233,7 +233,7 @@ impl Clients {
                 scheduler.note(|| format!("peer {at}, CID {item}: {action:?}"));
                 let call = *record.lock().call(entries[0]);
                 let watched = Arc::clone(&record);
-                patience::begin_call(Arc::new(move || call.is_impatient && watched.lock().moments > call.begun));
+                patience::begin_call(Some(Arc::new(move || call.is_impatient && watched.lock().moments > call.begun)));
                 let note_moved = {
                     let record = Arc::clone(&record);
                     let entries = entries.clone();

@@ -5,6 +5,7 @@ use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Accounts as _, Pins as _, SharedSettings as _};
 use cluster_component::patience;
+use cluster_component::ports::Clock as _;
 use cluster_types::{Pin, PinOptions};
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,7 +110,7 @@ fn a_client_that_has_given_up_gets_a_new_pin_and_removes_none() {
 
     let succeeded = cluster.ask(0, |c| {
         patience::carry(async move {
-            patience::begin_call(Arc::new(|| true));
+            patience::begin_call(Some(Arc::new(|| true)));
             let pin = Pin::new(cid(1), super::cluster::copies(1));
             [c.pin(pin).await.is_ok(), c.unpin(&cid(1)).await.is_ok()]
         })
@@ -120,7 +121,7 @@ fn a_client_that_has_given_up_gets_a_new_pin_and_removes_none() {
 }
 
 #[test]
-fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made_again() {
+fn removals_that_have_timed_out_take_effect_unless_the_pin_was_made_again() {
     for (is_made_again, is_the_same) in [(false, false), (true, false), (true, true)] {
         let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
         cluster.run(30);
@@ -130,7 +131,7 @@ fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made
         cluster.run(10);
         for _ in 0..2 {
             let cut_off = cluster.peers[2].cluster().expect("it runs");
-            cluster.peers[2].serve(&cluster.scheduler, async move { drop(cut_off.unpin(&cid(1)).await) });
+            call_with_timeout(&cluster, 2, async move { cut_off.unpin(&cid(1)).await });
         }
         cluster.run(4);
 
@@ -151,16 +152,37 @@ fn removals_that_have_waited_for_the_cluster_take_effect_unless_the_pin_was_made
     }
 }
 
-/// A call whose client seems to wait.
-fn for_client(call: impl Future) -> impl Future<Output = ()> {
-    patience::carry(async move {
-        patience::begin_call(Arc::new(|| false));
+/// Begins a call whose client gives up after three seconds.
+fn call_with_timeout(cluster: &Cluster, at: usize, call: impl Future + Send + 'static) {
+    let clock = Arc::clone(&cluster.peers[at].clock);
+    let until = clock.now().mono + Duration::from_secs(3);
+    let call = patience::carry(async move {
+        patience::begin_call(Some(Arc::new(move || clock.now().mono >= until)));
         drop(call.await);
-    })
+    });
+    cluster.peers[at].serve(&cluster.scheduler, call);
 }
 
 #[test]
-fn an_update_that_has_waited_for_the_cluster_does_not_replace_a_later_pin() {
+fn a_client_that_waits_through_an_outage_gets_its_change() {
+    let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
+    cluster.run(30);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.run(10);
+    let cut_off = cluster.peers[2].cluster().expect("it runs");
+    let pin = Pin::new(cid(1), PinOptions { name: "patient".into(), ..PinOptions::default() });
+    cluster.peers[2].serve(&cluster.scheduler, async move { drop(cut_off.pin(pin).await) });
+    cluster.run(4);
+    cluster.pin(0, 1);
+
+    cluster.net.heal();
+    cluster.run(60);
+
+    assert_eq!(cluster.stored(0, 1).expect("pinned").options.name, "patient");
+}
+
+#[test]
+fn an_update_that_has_timed_out_does_not_replace_a_later_pin() {
     let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
     cluster.run(30);
     cluster.pin(0, 1);
@@ -170,7 +192,7 @@ fn an_update_that_has_waited_for_the_cluster_does_not_replace_a_later_pin() {
     let cut_off = cluster.peers[2].cluster().expect("it runs");
     let update =
         Pin::new(cid(2), PinOptions { pin_update: Some(cid(1)), name: "late".into(), ..PinOptions::default() });
-    cluster.peers[2].serve(&cluster.scheduler, for_client(async move { cut_off.pin(update).await }));
+    call_with_timeout(&cluster, 2, async move { cut_off.pin(update).await });
     cluster.run(4);
     cluster.pin(0, 2);
     let later = cluster.stored(0, 2);
@@ -182,12 +204,12 @@ fn an_update_that_has_waited_for_the_cluster_does_not_replace_a_later_pin() {
 }
 
 #[test]
-fn a_setting_that_has_waited_for_the_cluster_does_not_replace_a_later_one() {
+fn a_setting_that_has_timed_out_does_not_replace_a_later_one() {
     let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
     let set = |at: usize, value: &'static str| {
         let peer = cluster.peers[at].cluster().expect("it runs");
         let change = [("trash_retention".to_owned(), value.into())].into();
-        cluster.peers[at].serve(&cluster.scheduler, for_client(async move { peer.change_settings(change).await }));
+        call_with_timeout(&cluster, at, async move { peer.change_settings(change).await });
         cluster.run(3);
     };
     let stored =
