@@ -65,8 +65,8 @@ impl fmt::Debug for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Adds a host. Hosts are tried in the order in which they were added. A change other than an upload goes only to the
-    /// first that is ready.
+    /// Adds a host. Hosts are tried in the order in which they were added. A change goes only to the first that is
+    /// ready, unless it is an upload without an expiry.
     #[must_use]
     pub fn host(mut self, host: Host) -> Self {
         self.hosts.push((host, String::new()));
@@ -172,6 +172,8 @@ pub(crate) struct Ask {
     pub(crate) content_type: Option<String>,
     /// For an upload, whose body ends with its digest: the size of its files, as far as it is known.
     pub(crate) upload_bytes: Option<u64>,
+    /// Whether it can go to another host after one has not answered: taking effect late cannot cost any content.
+    pub(crate) is_repeatable: bool,
     /// The body, if it is in memory. An upload passes its body as [`MakeBody`] instead.
     pub(crate) body: Bytes,
     /// What a host must support to get this request.
@@ -181,6 +183,7 @@ pub(crate) struct Ask {
 impl Ask {
     pub(crate) fn new(method: Method, target: impl Into<String>) -> Self {
         Self {
+            is_repeatable: method.is_safe(),
             method,
             target: target.into(),
             content_type: None,
@@ -218,8 +221,8 @@ impl Client {
     pub(crate) async fn send(&self, ask: &Ask, body: MakeBody<'_>) -> Result<Response<Incoming>, ClientError> {
         let ask = self.with_owner(ask.clone())?;
         let mut last = ClientError::Local("no API host is configured".into());
-        let is_repeatable = ask.method.is_safe() || ask.upload_bytes.is_some();
-        let hosts = if is_repeatable { &self.hosts[..] } else { std::slice::from_ref(self.host_for_change().await) };
+        let hosts =
+            if ask.is_repeatable { &self.hosts[..] } else { std::slice::from_ref(self.host_for_change().await) };
         for (host, prefix) in hosts {
             let ask = &Ask { target: format!("{prefix}{}", ask.target), ..ask.clone() };
             let body = body().await.map_err(|error| match (&last, error) {
@@ -473,7 +476,7 @@ mod tests {
                     for mut stream in listener.incoming().flatten() {
                         let mut request = [0; 4096];
                         let _length = stream.read(&mut request).expect("read");
-                        if request.starts_with(b"DELETE") {
+                        if !request.starts_with(b"GET") {
                             sender.send(number).expect("the test waits");
                         } else if !status.is_empty() {
                             write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n").expect("answered");
@@ -482,10 +485,15 @@ mod tests {
                 });
             }
 
-            let sent = client.build().expect("built").send_whole(&Ask::new(Method::DELETE, "/pins/x")).await;
+            let client = client.build().expect("built");
+            let mut expiring = cluster_types::AddParams::default();
+            expiring.pin.expire_at = cluster_types::Timestamp::from_unix(1, 0);
 
-            assert!(matches!(sent, Err(ClientError::Transport(_))));
-            assert_eq!(Vec::from_iter(changed.try_iter()), [chosen], "{statuses:?}");
+            let sent = client.send_whole(&Ask::new(Method::DELETE, "/pins/x")).await;
+            let added = client.add(crate::upload::Upload::new(Vec::new()), &expiring).await;
+
+            assert!(matches!(sent, Err(ClientError::Transport(_))) && added.is_err());
+            assert_eq!(Vec::from_iter(changed.try_iter()), [chosen; 2], "{statuses:?}");
         }
     }
 }
