@@ -168,7 +168,7 @@ impl MainCluster {
         for (cid, at) in &placed {
             facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
-        asked.retain(|peer, _| !self.parts.rpc.is_silent(peer));
+        asked.retain(|peer, _| !self.parts.rpc.is_silent(peer) && !self.census.has_reported_damage(peer));
         let tally = self.census.take(Question::Details, asked).await;
         Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }

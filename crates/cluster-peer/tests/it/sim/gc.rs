@@ -51,6 +51,24 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
 }
 
 #[test]
+fn sim_blocks_stay_while_the_holder_of_their_pin_is_known_to_have_damage() {
+    let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
+    store(&cluster, 0, file(0));
+    let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) };
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    cluster.run(120);
+
+    for is_damaged in [true, false] {
+        let consensus = cluster.peers[0].consensus();
+        let record = Edit::Record(format!("damaged/{}", cluster.id(1)), is_damaged.then(|| b"gc".to_vec()));
+        cluster.ask(0, |_| async move { consensus.log_edits(vec![record]).await }).expect("logged");
+        collect(&cluster);
+
+        assert_eq!(cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(0))), Some(is_damaged));
+    }
+}
+
+#[test]
 fn a_collection_keeps_a_pin_that_the_daemon_has_just_lost() {
     let cluster = Cluster::of(1, &setup(-1, -1));
     let [lost, _held] = [1, 2].map(|item| cluster.pin(0, item).cid);
