@@ -102,11 +102,9 @@ impl MainCluster {
 
     /// A check of all pins says nothing about those that the pinset has lost.
     async fn pinset_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
-        let lost = self.parts.connector.check_has_pins().await.err().map(|error| error.to_string());
         let is_removed = self.health.is_pinset_removed()? && self.roster.present().await?.len() <= 1;
-        let removed = is_removed.then(|| "it was removed by `state cleanup`".to_owned());
-        let report = |cause| self.own_report(None, CheckResult::Failed, format!("the pinset can lack pins: {cause}"));
-        Ok(Vec::from_iter(lost.or(removed).map(report)))
+        let error = "the pinset can lack pins: it was removed by `state cleanup`";
+        Ok(Vec::from_iter(is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()))))
     }
 
     async fn audit_reports(&self) -> Vec<CopyCheck> {

@@ -99,6 +99,12 @@ impl Integrity {
         bytes: &Arc<AtomicU64>,
         mut reports: Reports,
     ) -> Result<(), Stop> {
+        if cids.is_empty()
+            && let Err(error) = self.connector.check_has_pins().await
+        {
+            let error = format!("the pinset can lack pins: {error}");
+            send(&mut reports, self.report(None, CheckResult::Failed, 0, error)).await?;
+        }
         let bytes = Arc::clone(bytes);
         let count: Pace = Arc::new(move |read| {
             bytes.fetch_add(read, Ordering::Relaxed);

@@ -216,6 +216,7 @@ fn proc_the_content_of_a_pin_that_only_a_lost_datastore_had_is_not_collected() {
     until(cluster.peer(0), &["verify", "--all"], |checked| checked.contains(" 0 damaged"));
 
     assert!(cluster.peer(0).ctl(&["ipfs", "gc", "--local"]).stdout.contains("has lost its datastore"));
+    until(cluster.peer(1), &["verify", "--all"], |checked| checked.contains("the pinset can lack pins"));
 
     cluster.ctl(0, &["pin", "add", "--no-status", &cluster.files.last().expect("added").cid]);
     std::fs::remove_file(cluster.folder(0).join("embedded/pins-lost")).expect("removed");
