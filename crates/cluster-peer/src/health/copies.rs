@@ -130,7 +130,11 @@ impl Health {
         loop {
             let Some(page) = in_time(&*self.clock, pause_max, pages.next()).await else { return Ok(false) };
             let Some(page) = page else { return Ok(true) };
-            let Ok(mut page) = page else { return Ok(false) };
+            let Ok(mut page) =
+                page.inspect_err(|error| tracing::warn!(%error, "cannot list the statuses for `health`"))
+            else {
+                return Ok(false);
+            };
             if examined >= PINS_MAX {
                 return Ok(false);
             }
