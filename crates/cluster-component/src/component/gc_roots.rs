@@ -7,6 +7,7 @@ use cluster_types::{Cid, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 /// What a garbage collection must keep in addition to the pins of the daemon.
 #[async_trait]
@@ -31,6 +32,11 @@ pub trait GcRoots: Send + Sync + 'static {
     /// Gets the settings that this peer has missed, and returns whether it has them. They can keep content for longer.
     async fn update_settings(&self) -> bool {
         true
+    }
+
+    /// For how long a removed pin can be restored.
+    fn trash_retention(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether the pinset is complete again at a peer that lost its datastore at this time, and none of its own
@@ -87,6 +93,12 @@ impl GcRootsPort {
             Ok(roots) => roots.update_settings().await,
             Err(_) => false,
         }
+    }
+
+    /// See [`GcRoots::trash_retention`]. It has no end while the peer cannot be asked.
+    #[must_use]
+    pub fn trash_retention(&self) -> Duration {
+        self.bound().map_or(Duration::MAX, |roots| roots.trash_retention())
     }
 
     fn bound(&self) -> Result<Arc<dyn GcRoots>, ClusterError> {

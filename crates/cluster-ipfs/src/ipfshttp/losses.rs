@@ -2,6 +2,7 @@
 //! whole copies then do not show that it has all its other blocks.
 
 use super::IpfsHttp;
+use cluster_component::component::GcRootsPort;
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::tasks::blocking;
 use std::io::ErrorKind;
@@ -10,7 +11,7 @@ use std::time::Duration;
 /// The name of an empty file in the peer's folder. Its time is that of the last loss.
 const NOTE: &str = "blocks-lost";
 
-/// By default, what was unpinned before the loss has left the trash after this time.
+/// A loss counts until what was unpinned before it has left the trash, and at least for this time: other peers can keep theirs longer.
 const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 impl IpfsHttp {
@@ -29,8 +30,9 @@ impl IpfsHttp {
 
     pub(super) fn has_lost_blocks_lately(&self) -> bool {
         let Some(folder) = &self.folder else { return false };
+        let retention = self.gc_roots.as_ref().map_or(Duration::ZERO, GcRootsPort::trash_retention);
         match blocking(|| folder.join(NOTE).metadata()?.modified()) {
-            Ok(time) => time.elapsed().unwrap_or_default() < REMEMBERED_FOR,
+            Ok(time) => time.elapsed().unwrap_or_default() < retention.max(REMEMBERED_FOR),
             Err(error) => error.kind() != ErrorKind::NotFound,
         }
     }

@@ -335,23 +335,29 @@ async fn damage_counts_also_if_its_check_fails_later() {
 async fn a_daemon_that_has_lost_blocks_proves_no_absence_after_their_repair_and_a_restart() {
     let kubo = FakeKubo::start();
     let folder = tempfile::tempdir().expect("a folder");
-    let new_connector = || {
+    let new_connector = |gc_roots| {
         let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
         let clock = Arc::new(ManualClock::default());
-        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
+        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots, clock, metrics: Arc::default() };
         Arc::new(IpfsHttp::new(config, parts).expect("an address").in_folder(folder.path().into()))
     };
-    let connector = new_connector();
+    let connector = new_connector(None);
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     Arc::clone(&connector).start(&tasks).await.expect("started");
     let (pin, _) = pinned(&connector).await;
     let absent = numbered(1, 10)[0].cid;
-    assert_eq!(new_connector().stored_links(&absent, false).await, StoredLinks::Absent);
+    assert_eq!(new_connector(None).stored_links(&absent, false).await, StoredLinks::Absent);
 
     kubo.world().lost.insert(pin.cid.to_string());
     assert_eq!(damaged(&connector, &pin).await, Some(1));
     connector.pin(&pin, None).await.expect("repaired");
     eventually("the loss is noted", || folder.path().join("blocks-lost").exists()).await;
 
-    assert_eq!(new_connector().stored_links(&absent, false).await, StoredLinks::Unproven);
+    assert_eq!(new_connector(None).stored_links(&absent, false).await, StoredLinks::Unproven);
+
+    let note = std::fs::File::open(folder.path().join("blocks-lost")).expect("the note");
+    note.set_modified(std::time::UNIX_EPOCH).expect("aged");
+    let endless_trash = cluster_component::component::GcRootsPort::default();
+    assert_eq!(new_connector(Some(endless_trash)).stored_links(&absent, false).await, StoredLinks::Unproven);
+    assert_eq!(new_connector(None).stored_links(&absent, false).await, StoredLinks::Absent);
 }

@@ -29,6 +29,7 @@ use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 #[async_trait]
 impl Pins for MainCluster {
@@ -401,6 +402,10 @@ impl GcRoots for MainCluster {
     async fn update_settings(&self) -> bool {
         self.config.follower_mode
             || !self.lacks_pinset() && self.has_acknowledged_changes().await && self.load_settings().is_ok()
+    }
+
+    fn trash_retention(&self) -> Duration {
+        self.feed.trash_retention()
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {

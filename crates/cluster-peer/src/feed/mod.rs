@@ -136,7 +136,7 @@ impl Feed {
     }
 
     /// A follower cannot restore anything.
-    fn trash_retention(&self) -> Duration {
+    pub(crate) fn trash_retention(&self) -> Duration {
         if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
     }
 
