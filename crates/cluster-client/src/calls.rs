@@ -398,7 +398,7 @@ impl Client {
         let mut ask = Ask::post(format!("/add?{}", pin_query::add_params_to_query(&params)));
         ask.content_type = Some(upload.content_type());
         ask.upload_bytes = Some(upload.size());
-        ask.is_repeatable = params.pin.expire_at.is_zero();
+        let upload = upload.for_one_add();
         let values = self.stream(ask, &|| Box::pin(std::future::ready(upload.body()))).await;
         let values = values.map_err(|told| upload.cause(told))?;
         Ok(values.map(move |value| value.map_err(|told| upload.cause(told))).boxed())

@@ -65,8 +65,8 @@ impl fmt::Debug for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Adds a host. Hosts are tried in the order in which they were added. A change goes only to the first that is
-    /// ready, unless it is an upload without an expiry.
+    /// Adds a host. Hosts are tried in the order in which they were added, from the first that is ready. Only one
+    /// gets all of a change.
     #[must_use]
     pub fn host(mut self, host: Host) -> Self {
         self.hosts.push((host, String::new()));
@@ -172,8 +172,6 @@ pub(crate) struct Ask {
     pub(crate) content_type: Option<String>,
     /// For an upload, whose body ends with its digest: the size of its files, as far as it is known.
     pub(crate) upload_bytes: Option<u64>,
-    /// Whether it can go to another host after one has not answered: taking effect late cannot cost any content.
-    pub(crate) is_repeatable: bool,
     /// The body, if it is in memory. An upload passes its body as [`MakeBody`] instead.
     pub(crate) body: Bytes,
     /// What a host must support to get this request.
@@ -183,7 +181,6 @@ pub(crate) struct Ask {
 impl Ask {
     pub(crate) fn new(method: Method, target: impl Into<String>) -> Self {
         Self {
-            is_repeatable: method.is_safe(),
             method,
             target: target.into(),
             content_type: None,
@@ -214,16 +211,16 @@ impl Client {
         ClientBuilder::default()
     }
 
-    /// Sends a request to the hosts in their order, until one answers. The next host is tried when there was no
-    /// response: the host could not be reached, the connection broke, or the timeout passed. A response with an error
-    /// ends the search. A change goes to one host only: without a response it can still take effect, and undo what the caller
-    /// does after its repetition.
+    /// Sends a request to the hosts in their order, from the first that is ready, until one answers. The next host is tried when
+    /// there was no response: the host could not be reached, the connection broke, or the timeout passed. A response with an
+    /// error ends the search. Only one host gets all of a change: without a response it can still take effect, and undo what the
+    /// caller does after its repetition.
     pub(crate) async fn send(&self, ask: &Ask, body: MakeBody<'_>) -> Result<Response<Incoming>, ClientError> {
         let ask = self.with_owner(ask.clone())?;
         let mut last = ClientError::Local("no API host is configured".into());
-        let hosts =
-            if ask.is_repeatable { &self.hosts[..] } else { std::slice::from_ref(self.host_for_change().await) };
-        for (host, prefix) in hosts {
+        // An upload sends its end only once.
+        let attempts = if ask.method.is_safe() || ask.upload_bytes.is_some() { self.hosts.len() } else { 1 };
+        for (host, prefix) in self.hosts[self.first_ready().await..].iter().take(attempts) {
             let ask = &Ask { target: format!("{prefix}{}", ask.target), ..ask.clone() };
             let body = body().await.map_err(|error| match (&last, error) {
                 (ClientError::Transport(why), ClientError::Local(text)) => {
@@ -247,21 +244,21 @@ impl Client {
     }
 
     /// The first host that is ready, or else the first that answers, or else the last. The reference lacks the route, and counts
-    /// as ready.
-    async fn host_for_change(&self) -> &(Host, String) {
+    /// as ready. Reads begin there too, so that they show the caller's changes.
+    async fn first_ready(&self) -> usize {
         let mut unready = None;
         let last = self.hosts.len() - 1;
-        for (at, entry @ (host, prefix)) in self.hosts.iter().enumerate() {
+        for (at, (host, prefix)) in self.hosts.iter().enumerate() {
             if at == last && unready.is_none() {
                 break;
             }
             match self.exchange(host, &Ask::get(format!("{prefix}/health/ready")), body_of(Bytes::new())).await {
-                Ok(response) if response.status().is_server_error() => unready = unready.or(Some(entry)),
+                Ok(response) if response.status().is_server_error() => unready = unready.or(Some(at)),
                 Err(error @ ClientError::Transport(_)) => tracing::debug!(%error, "cannot reach the host"),
-                _ => return entry,
+                _ => return at,
             }
         }
-        unready.unwrap_or(&self.hosts[last])
+        unready.unwrap_or(last)
     }
 
     /// Sends a request to one host. Its target includes the host's prefix.
@@ -413,7 +410,9 @@ pub(crate) fn api_error(status: StatusCode, body: &[u8]) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{Read, Write};
+    use crate::upload::{Entry, EntryKind, Upload};
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::sync::mpsc::Receiver;
 
     /// The error must name the new address, not complain that the redirect page cannot be parsed.
     #[tokio::test]
@@ -462,38 +461,55 @@ mod tests {
         assert!(heard.join().expect("heard").contains("x-timeout-ms: 2000\r\n"));
     }
 
-    /// For each host: the status with which it says whether it is ready, if any. None of them answers the change.
-    #[tokio::test]
-    async fn a_change_goes_only_to_the_first_host_that_is_ready_or_else_answers() {
-        for (statuses, chosen) in [(["204", "204"], 0), (["", "204"], 1), (["503", "404"], 1), (["503", ""], 0)] {
-            let (sender, changed) = std::sync::mpsc::channel();
-            let mut client = Client::builder();
-            for (number, status) in statuses.into_iter().enumerate() {
-                let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-                client = client.url(&format!("http://{}", listener.local_addr().expect("bound"))).expect("a URL");
-                let sender = sender.clone();
-                std::thread::spawn(move || {
-                    for mut stream in listener.incoming().flatten() {
-                        let mut request = [0; 4096];
-                        let _length = stream.read(&mut request).expect("read");
-                        if !request.starts_with(b"GET") {
-                            sender.send(number).expect("the test waits");
-                        } else if !status.is_empty() {
-                            write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n").expect("answered");
-                        }
+    /// Hosts that say with these statuses whether they are ready, and answer nothing else. Each sends its number for another
+    /// request.
+    fn silent_hosts(statuses: [&'static str; 2], read_uploads: bool) -> (Client, Receiver<usize>) {
+        let (sender, asked) = std::sync::mpsc::channel();
+        let mut client = Client::builder();
+        for (number, status) in statuses.into_iter().enumerate() {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+            client = client.url(&format!("http://{}", listener.local_addr().expect("bound"))).expect("a URL");
+            let sender = sender.clone();
+            std::thread::spawn(move || {
+                for stream in listener.incoming().flatten() {
+                    let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                    let first = lines.next().unwrap_or_default();
+                    let end = if read_uploads && first.starts_with("POST") { "0" } else { "" };
+                    let _read = lines.find(|line| line == end);
+                    if !first.contains("/health/ready") {
+                        sender.send(number).expect("the test waits");
+                    } else if !status.is_empty() {
+                        write!(&stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n").expect("answered");
                     }
-                });
+                }
+            });
+        }
+        (client.build().expect("built"), asked)
+    }
+
+    #[tokio::test]
+    async fn requests_begin_at_the_first_host_that_is_ready_or_else_answers_and_only_reads_go_on() {
+        for (statuses, first) in [(["204", "204"], 0), (["", "204"], 1), (["503", "404"], 1), (["503", ""], 0)] {
+            let (client, asked) = silent_hosts(statuses, true);
+            for (method, last) in [(Method::DELETE, first), (Method::GET, 1)] {
+                let sent = client.send_whole(&Ask::new(method, "/pins/x")).await;
+
+                assert!(matches!(sent, Err(ClientError::Transport(_))));
+                assert_eq!(Vec::from_iter(asked.try_iter()), Vec::from_iter(first..=last), "{statuses:?}");
             }
+        }
+    }
 
-            let client = client.build().expect("built");
-            let mut expiring = cluster_types::AddParams::default();
-            expiring.pin.expire_at = cluster_types::Timestamp::from_unix(1, 0);
+    #[tokio::test]
+    async fn an_upload_goes_to_the_next_host_only_if_it_was_cut_off() {
+        let part = Entry { name: "a".into(), kind: EntryKind::Bytes(vec![b'a'; 1 << 20].into()) };
+        let upload = Upload::new(vec![part; 64]);
+        for (is_read, hosts) in [(true, &[0][..]), (false, &[0, 1])] {
+            let (client, asked) = silent_hosts(["204"; 2], is_read);
 
-            let sent = client.send_whole(&Ask::new(Method::DELETE, "/pins/x")).await;
-            let added = client.add(crate::upload::Upload::new(Vec::new()), &expiring).await;
+            assert!(client.add(upload.clone(), &cluster_types::AddParams::default()).await.is_err());
 
-            assert!(matches!(sent, Err(ClientError::Transport(_))) && added.is_err());
-            assert_eq!(Vec::from_iter(changed.try_iter()), [chosen; 2], "{statuses:?}");
+            assert_eq!(Vec::from_iter(asked.try_iter()), hosts);
         }
     }
 }

@@ -53,6 +53,8 @@ pub enum EntryKind {
     Symlink(String),
 }
 
+const UNANSWERED: &str = "the upload was sent to a host that has not answered, and can still be pinned there";
+
 /// The content of an add.
 #[derive(Clone)]
 pub struct Upload {
@@ -63,6 +65,8 @@ pub struct Upload {
     unreadable: Arc<OnceLock<String>>,
     /// Whether a part of standard input may have been sent. It cannot be read from its beginning again.
     stdin_begun: Arc<AtomicBool>,
+    /// Whether a body has got its end. Its host can pin the content at any later time, also after a removal.
+    has_ended: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for Upload {
@@ -84,6 +88,7 @@ impl Upload {
             on_sent: None,
             unreadable: Arc::default(),
             stdin_begun: Arc::default(),
+            has_ended: Arc::default(),
         }
     }
 
@@ -105,6 +110,11 @@ impl Upload {
         self.entries.iter().map(of).sum()
     }
 
+    /// Callers can add clones again.
+    pub(crate) fn for_one_add(self) -> Self {
+        Self { has_ended: Arc::default(), ..self }
+    }
+
     pub(crate) fn content_type(&self) -> String {
         format!("multipart/form-data; boundary={}", self.boundary)
     }
@@ -113,11 +123,15 @@ impl Upload {
     /// After the form comes its digest, which the peer compares before it pins. Peers that do not know it ignore it.
     ///
     /// # Errors
-    /// When a part of standard input was already sent with an earlier body.
+    /// When a part of standard input, or the end, was already sent with an earlier body.
     pub(crate) fn body(&self) -> Result<RequestBody, ClientError> {
         if self.stdin_begun.load(Ordering::Relaxed) {
             let text = "standard input was already partly sent to a host that then failed: add it again";
             return Err(ClientError::Local(text.into()));
+        }
+        let has_ended = Arc::clone(&self.has_ended);
+        if has_ended.load(Ordering::Relaxed) {
+            return Err(ClientError::Local(UNANSWERED.into()));
         }
         let this = self.clone();
         let count = self.entries.len();
@@ -134,6 +148,9 @@ impl Upload {
             // The digest goes with the end of the form: a peer that ignores it must not close the connection on unread
             // bytes.
             let Some(chunk) = chunk else {
+                if has_ended.swap(true, Ordering::Relaxed) {
+                    return Err(std::io::Error::other(UNANSWERED));
+                }
                 return Ok(Frame::data([&end, hasher.update(&end).finalize().to_hex().as_bytes()].concat().into()));
             };
             chunk.inspect(|chunk| _ = hasher.update(chunk)).map(Frame::data)
