@@ -1,11 +1,12 @@
-//! Changes single options of a pin.
+//! Changes single options of a pin, and pins that a search has found.
 
 use crate::calls::query;
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
 use crate::features::Feature;
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::{Cid, Pin};
+use http::Method;
 
 impl Client {
     /// Changes these options of a pin, keeps all others, and returns the pin.
@@ -14,13 +15,15 @@ impl Client {
     /// See [`ClientError`].
     pub async fn pin_set(&self, cid: &Cid, change: &PinChange) -> Result<Pin, ClientError> {
         let target = format!("/allocations/{cid}/options?{}", query(&parameters(change)));
-        let mut ask = Ask::post(target).needing(Feature::Accounts);
-        // Earlier versions ignore a body, and would refuse an unknown parameter.
-        if let Some(expected) = &change.expected {
-            ask.content_type = Some("application/json".into());
-            ask.body = serde_json::json!({ "expected": expected }).to_string().into();
-        }
-        self.object(ask).await
+        self.object(expecting(Ask::post(target).needing(Feature::Accounts), change.expected.as_ref())).await
+    }
+
+    /// As [`unpin`](Self::unpin), and fails unless the pin still has these traits. Earlier versions do not check that.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn unpin_found(&self, cid: &Cid, expected: &Traits) -> Result<Pin, ClientError> {
+        self.object(expecting(Ask::new(Method::DELETE, format!("/pins/{cid}")), Some(expected))).await
     }
 
     /// Fails if [`pin_set`](Self::pin_set) would, and changes nothing. Returns the pin as it is.
@@ -31,6 +34,15 @@ impl Client {
         let target = format!("/allocations/{cid}/options/check?{}", query(&parameters(change)));
         self.object(Ask::get(target).needing(Feature::Accounts)).await
     }
+}
+
+/// Earlier versions ignore a body, and would refuse an unknown parameter.
+fn expecting(mut ask: Ask, expected: Option<&Traits>) -> Ask {
+    if let Some(expected) = expected {
+        ask.content_type = Some("application/json".into());
+        ask.body = serde_json::json!({ "expected": expected }).to_string().into();
+    }
+    ask
 }
 
 fn parameters(change: &PinChange) -> Vec<(String, String)> {

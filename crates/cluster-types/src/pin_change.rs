@@ -22,26 +22,45 @@ pub struct PinChange {
     pub expected: Option<Traits>,
 }
 
-/// What a search can have chosen a pin by, and clients can change.
+/// What a search can have chosen a pin by, and clients can change. A missing field can have any value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traits {
     name: String,
-    metadata: BTreeMap<String, String>,
-    expire_at: Timestamp,
-    timestamp: Timestamp,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expire_at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timestamp: Option<Timestamp>,
 }
 
 impl Traits {
     /// Those of a pin. Times are in whole seconds, as they are stored.
     #[must_use]
     pub fn of(pin: &Pin) -> Self {
-        let stored = |time: Timestamp| Timestamp::from_unix(time.unix_secs(), 0);
+        let stored = |time: Timestamp| Some(Timestamp::from_unix(time.unix_secs(), 0));
         Self {
             name: pin.options.name.clone(),
-            metadata: pin.options.metadata.clone().unwrap_or_default(),
+            metadata: Some(pin.options.metadata.clone().unwrap_or_default()),
             expire_at: stored(pin.options.expire_at),
             timestamp: stored(pin.timestamp),
         }
+    }
+
+    /// Only a name.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        Self { name: name.into(), metadata: None, expire_at: None, timestamp: None }
+    }
+
+    /// Whether a pin has these.
+    #[must_use]
+    pub fn hold_for(&self, pin: &Pin) -> bool {
+        let its = Self::of(pin);
+        self.name == its.name
+            && (self.metadata.is_none() || self.metadata == its.metadata)
+            && (self.expire_at.is_none() || self.expire_at == its.expire_at)
+            && (self.timestamp.is_none() || self.timestamp == its.timestamp)
     }
 }
 

@@ -313,14 +313,13 @@ pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) ->
     }
 }
 
-pub(super) async fn unpin(api: &RestApi, hash: &str) -> Answer {
-    match query::cid(hash) {
-        Ok(cid) => {
-            let pin = api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await;
-            answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
-        }
-        Err(refusal) => refusal,
-    }
+pub(super) async fn unpin(api: &RestApi, hash: &str, body: RequestBody) -> Answer {
+    let (cid, pin) = match async { Ok((query::cid(hash)?, expected(body).await?)) }.await {
+        Ok((cid, None)) => (cid, api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await),
+        Ok((cid, Some(traits))) => (cid, api.rpc.call::<Cluster::UnpinFound>(Target::Local, (cid, traits)).await),
+        Err(refusal) => return refusal,
+    };
+    answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
 }
 
 pub(super) async fn unpin_path(api: &RestApi, path: &str) -> Answer {

@@ -220,7 +220,7 @@ impl RestApi {
             Route::RecoverAll => pins::recover_all(self, &request).await,
             Route::Pin => pins::pin(self, argument, &request).await,
             Route::PinPath => pins::pin_path(self, argument, &request).await,
-            Route::Unpin => pins::unpin(self, argument).await,
+            Route::Unpin => pins::unpin(self, argument, body).await,
             Route::UnpinPath => pins::unpin_path(self, argument).await,
             Route::Add => add::add(self, request, body).await,
         }

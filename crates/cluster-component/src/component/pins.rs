@@ -5,7 +5,7 @@ use crate::errors::ClusterError;
 use async_trait::async_trait;
 use cluster_types::account::Size;
 use cluster_types::event::{FeedRequest, UserEvent};
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::search::PinQuery;
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
@@ -53,6 +53,9 @@ pub trait Pins: Send + Sync + 'static {
 
     /// As [`unpin`](Self::unpin), and fails if the pin is recursive.
     async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError>;
+
+    /// As [`unpin`](Self::unpin), and fails unless the pin still has these traits.
+    async fn unpin_found(&self, cid: Cid, expected: Traits) -> Result<Pin, ClusterError>;
 
     /// Removes the requests of the owners that are chosen.
     async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError>;

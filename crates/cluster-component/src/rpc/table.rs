@@ -36,7 +36,7 @@ use cluster_types::integrity::{
     ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, LinksRequest, ScrubProgress, StoredLinks,
 };
 use cluster_types::job::{Job, JobsReport};
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
 use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
@@ -324,6 +324,8 @@ rpc_table! {
         Closed unary Unpin (CidOf) -> PinOf = for pins |_c, cid| pins.unpin(&cid);
         /// Removes a pin, unless it is recursive.
         Closed unary UnpinDirect (CidOf) -> PinOf = for pins |_c, cid| pins.unpin_direct(cid);
+        /// Removes a pin, unless it has changed since it was found.
+        Closed unary UnpinFound ((CidOf, Traits)) -> PinOf = for pins |_c, (cid, expected)| pins.unpin_found(cid, expected);
         /// Resolves a path, and removes the pin of the CID that it resolves to.
         Closed unary UnpinPath (String) -> PinOf = for pins |_c, path| pins.unpin_path(&path);
         /// A pin as it is stored.

@@ -1,7 +1,7 @@
 //! Changes single options of a pin. Its other options, its time and, if possible, its peers stay.
 
 use super::MainCluster;
-use super::pin::{Check, invalid};
+use super::pin::{Check, check_traits, invalid};
 use super::requests::copies;
 use super::sharded::Root;
 use crate::pinlog::Change;
@@ -9,7 +9,7 @@ use cluster_component::errors::ClusterError;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{self, labels, requests};
 use cluster_types::follow::KEY_PREFIX;
-use cluster_types::pin_change::{PinChange, Traits};
+use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use std::collections::BTreeMap;
 
@@ -43,8 +43,8 @@ impl MainCluster {
         let named = only.or(before.first_owner());
         let mut labelled = named.and_then(|owner| before.of(owner)).ok_or(ClusterError::NotPinned)?;
         let shown = if only.is_some() { Some(labelled.clone()) } else { before.pin() };
-        if change.expected.is_some() && change.expected != shown.as_ref().map(Traits::of) {
-            return Err(ClusterError::Invalid("the pin has changed since it was found: search again".into()));
+        if let Some((pin, expected)) = shown.zip(change.expected.as_ref()) {
+            check_traits(&pin, expected)?;
         }
         change.apply_labels(&mut labelled.options);
         check(&labelled)?;

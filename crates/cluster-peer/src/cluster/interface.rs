@@ -14,7 +14,7 @@ use cluster_core::pinset::sharded;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
@@ -75,6 +75,10 @@ impl Pins for MainCluster {
 
     async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError> {
         self.log_unpin_if(cid, pin::check_direct).await
+    }
+
+    async fn unpin_found(&self, cid: Cid, expected: Traits) -> Result<Pin, ClusterError> {
+        self.log_unpin_if(cid, |pin| pin::check_traits(pin, &expected)).await
     }
 
     async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError> {

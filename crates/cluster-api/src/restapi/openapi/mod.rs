@@ -238,11 +238,11 @@ fn operation(route: Route, path: &str) -> Value {
         Route::UserAdd | Route::UserSet | Route::Password => {
             operation["requestBody"] = json!({"content": content("application/json", schema("UserChange"))});
         }
-        Route::PinSet => {
+        Route::PinSet | Route::Unpin => {
             let expected = json!({
                 "type": "object",
                 "description": "The change is refused unless the pin still has these fields",
-                "required": ["name", "metadata", "expire_at", "timestamp"],
+                "required": ["name"],
                 "properties": {
                     "name": {"type": "string"},
                     "metadata": {"type": "object", "additionalProperties": {"type": "string"}},

@@ -19,7 +19,7 @@ use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
 use cluster_types::job::{Job, JobsReport};
 use cluster_types::msgpack::Unpack;
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
@@ -288,6 +288,7 @@ component! {
     later unpin_path(&str) -> Answer<Pin>;
     later withdraw(Cid, component::ChooseOwners) -> Answer<()>;
     later unpin_direct(Cid) -> Answer<Pin>;
+    later unpin_found(Cid, Traits) -> Answer<Pin>;
     later pin_get(&Cid) -> Answer<Pin>;
     later requests(Cid) -> Answer<Requests>;
     later shards(Cid) -> Answer<Vec<Pin>>;

@@ -5,7 +5,7 @@ mod admission;
 mod status;
 
 use super::MainCluster;
-use super::pin::check_direct;
+use super::pin::{check_direct, check_traits};
 use super::restore::with_outcome;
 use async_trait::async_trait;
 use cluster_component::PageStream;
@@ -14,7 +14,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker;
 use cluster_types::account::Size;
 use cluster_types::event::{FeedRequest, UserEvent};
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::search::PinQuery;
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
@@ -108,6 +108,13 @@ impl Pins for TenantView {
 
     async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError> {
         self.withdraw_if(cid, |own| own.by_owner.values().try_for_each(check_direct).map(|()| true)).await
+    }
+
+    async fn unpin_found(&self, cid: Cid, expected: Traits) -> Result<Pin, ClusterError> {
+        self.withdraw_if(cid, |own| {
+            own.of(&self.owner).map_or(Ok(()), |pin| check_traits(&pin, &expected)).map(|()| true)
+        })
+        .await
     }
 
     async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError> {

@@ -85,6 +85,26 @@ fn sim_a_change_of_a_pin_that_was_found_leaves_one_that_was_made_since() {
 }
 
 #[test]
+fn sim_a_removal_by_name_and_a_renaming_do_not_both_succeed() {
+    for world in clusters() {
+        for millis in 0..8 {
+            let preview = Pin::new(cid(1), PinOptions { name: "preview".into(), ..PinOptions::default() });
+            world.0.ask(0, |c| async move { c.pin(preview).await }).expect("pinned");
+            world.0.run(2);
+            let mut change = PinChange::default();
+            change.name = Some("release".into());
+            let rename = |c: Arc<MainCluster>| async move { c.pin_set(cid(1), change).await };
+            let remove = |c: Arc<MainCluster>| async move { c.unpin_found(cid(1), Traits::named("preview")).await };
+
+            let succeeded = overlap(&world, rename, millis, remove);
+
+            let is_pinned = world.0.stored(2, 1).is_some();
+            assert_eq!(succeeded, [is_pinned, !is_pinned], "after {millis} ms");
+        }
+    }
+}
+
+#[test]
 fn sim_a_life_that_a_client_confirms_counts_against_a_concurrent_expiry() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     cluster.pin(0, 1);
