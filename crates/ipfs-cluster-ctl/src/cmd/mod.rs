@@ -91,7 +91,7 @@ fn list_commands(command: &clap::Command, above: &str) {
 
 async fn command(context: &Context, mut command: Command) -> Result<(), Failure> {
     let Context { client, encoding, .. } = context;
-    pin_names::resolve(client, &mut command).await?;
+    let named = pin_names::resolve(client, &mut command).await?;
     match command {
         Command::Id => client.id().await?.show(*encoding),
         Command::Version => client.version().await?.show(*encoding),
@@ -100,7 +100,7 @@ async fn command(context: &Context, mut command: Command) -> Result<(), Failure>
         Command::Get(args) => content::get(context, args).await?,
         Command::Cat(args) => content::cat(context, args).await?,
         Command::Ls(args) => content::ls(context, args).await?,
-        Command::Pin(args) => pin::run(context, args).await?,
+        Command::Pin(args) => pin::run(context, args, &named).await?,
         Command::Status(args) => status::status(context, args).await?,
         Command::Recover(args) => status::recover(context, args).await?,
         Command::Verify { cid, all: _, detach } => verify::run(context, cid, detach).await?,

@@ -1,6 +1,7 @@
 //! `pin`: chooses the command, and has add, update and ls.
 
 use super::options::{self, BadAllocations, expiry, name_path, path};
+use super::pin_names::Named;
 use super::wait::{Goal, finish};
 use super::{Context, bulk, pin_import, pin_set, search, show_all, trash, unpin};
 use crate::cli::{Encoding, Pin, PinAdd, PinLs, PinUpdate};
@@ -12,15 +13,15 @@ use cluster_types::pin::PinTypeFilter;
 use cluster_types::{Cid, NameFilter, PinMode, PinOptions};
 use futures::TryStreamExt;
 
-pub(super) async fn run(context: &Context, command: Pin) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, command: Pin, named: &Named) -> Result<(), Failure> {
     match command {
         Pin::Add(args) => add(context, args).await,
-        Pin::Rm(args) => unpin::run(context, args).await,
-        Pin::Set(args) => pin_set::run(context, args).await,
+        Pin::Rm(args) => unpin::run(context, args, named).await,
+        Pin::Set(args) => pin_set::run(context, args, named).await,
         Pin::Trash(args) => trash::list(context, args).await,
         Pin::Restore(args) => trash::restore(context, args).await,
         Pin::Import(args) => pin_import::run(context, args).await,
-        Pin::Update(args) => update(context, args).await,
+        Pin::Update(args) => update(context, args, named).await,
         Pin::Ls(args) => list(context, args).await,
     }
 }
@@ -48,7 +49,7 @@ async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     finish(context, &pin, &args.wait, Goal::Pinned).await
 }
 
-async fn update(context: &Context, args: PinUpdate) -> Result<(), Failure> {
+async fn update(context: &Context, args: PinUpdate, named: &Named) -> Result<(), Failure> {
     let from: Cid = args.from.parse().doing("parsing from Cid")?;
     let to = path(&args.to)?;
     let mut options = PinOptions { pin_update: Some(from), name: args.name, ..PinOptions::default() };
@@ -56,6 +57,16 @@ async fn update(context: &Context, args: PinUpdate) -> Result<(), Failure> {
         options.expire_at = expiry(text)?;
     }
     let pin = context.client.pin_path(&to, &options).await?;
+    // An update only reads the pin that was found, so this check can follow it.
+    if let Some(expected) = named.get(&from).filter(|_| pin.cid != from)
+        && context.client.allocation(&from).await.is_ok_and(|source| !expected.hold_for(&source))
+    {
+        let text = format!(
+            "{} is pinned with the options of {from}, which was renamed meanwhile: check them with `pin ls`",
+            pin.cid
+        );
+        return Err(Failure::local("updating the pin", text));
+    }
     finish(context, &pin, &args.wait, Goal::Pinned).await
 }
 

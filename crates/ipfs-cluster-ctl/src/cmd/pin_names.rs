@@ -4,17 +4,25 @@ use crate::cli::{Command, Pin};
 use crate::failure::Failure;
 use cluster_client::Client;
 use cluster_types::follow::{Followed, followed_path};
+use cluster_types::pin_change::Traits;
 use cluster_types::{Cid, IpfsPath, StateEntry};
 use futures::TryStreamExt;
+use std::collections::BTreeMap;
+
+/// The pins that were found by their names. A change must fail if they have other ones by then.
+pub(super) type Named = BTreeMap<Cid, Traits>;
 
 /// Replaces the arguments that are the name of exactly one pin. The command reports any other that is no CID.
-pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<(), Failure> {
+pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Named, Failure> {
+    let mut named = Named::new();
     let changes = matches!(command, Command::Pin(Pin::Rm(_) | Pin::Set(_) | Pin::Update(_)));
     let texts = match command {
-        Command::Cat(source) | Command::Ls(source) => return resolve_path(client, &mut source.path).await,
+        Command::Cat(source) | Command::Ls(source) => {
+            return resolve_path(client, &mut source.path).await.map(|()| named);
+        }
         Command::Get(get) => {
             get.typed.clone_from(&get.source.path);
-            return resolve_path(client, &mut get.source.path).await;
+            return resolve_path(client, &mut get.source.path).await.map(|()| named);
         }
         Command::Status(status) => &mut status.cids[..],
         Command::Pin(Pin::Set(set)) => &mut set.cids[..],
@@ -31,10 +39,11 @@ pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<()
             if changes {
                 refuse_other_meanings(client, text, cid).await?;
             }
+            named.insert(cid, Traits::named(text));
             *text = cid.to_string();
         }
     }
-    Ok(())
+    Ok(named)
 }
 
 /// A search knows only one name of each CID. The user can mean another request, or a followed name.

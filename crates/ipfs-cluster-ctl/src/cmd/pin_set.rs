@@ -1,5 +1,6 @@
 //! `pin set`: changes some options of the named pins, or of the results of a search.
 
+use super::pin_names::Named;
 use super::{Context, bulk, dry_run, options, search};
 use crate::cli::{Encoding, PinSet, Search, Where};
 use crate::failure::{Doing, Failure};
@@ -22,12 +23,12 @@ struct Chosen {
     behind: Option<String>,
 }
 
-pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, args: PinSet, named: &Named) -> Result<(), Failure> {
     let (client, change) = (&context.client, change(&args)?);
     let Chosen { cids, behind } = match args.cids.is_empty() {
         true => find(context, *args.conditions, args.all).await?,
         false => {
-            let cids = args.cids.iter().map(|text| text.parse::<Cid>().map(|cid| (cid, None)));
+            let cids = args.cids.iter().map(|text| text.parse::<Cid>().map(|cid| (cid, named.get(&cid).cloned())));
             Chosen {
                 cids: cids.collect::<Result<_, _>>().map_err(|error| Failure::local("parsing CID", error))?,
                 behind: None,

@@ -1,6 +1,7 @@
 //! `pin rm`, with its dry run and its question before a large removal.
 
 use super::options::path;
+use super::pin_names::Named;
 use super::wait::{Goal, finish};
 use super::{Context, PROGRAM, bulk, dry_run, pin};
 use crate::cli::PinRm;
@@ -18,7 +19,7 @@ use std::time::Instant;
 /// On a terminal, removing more pins needs a confirmation.
 const UNCONFIRMED_MAX: usize = 10;
 
-pub(super) async fn run(context: &Context, args: PinRm) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, args: PinRm, named: &Named) -> Result<(), Failure> {
     if let Some(file) = &args.file {
         return remove_list(context, bulk::read(file)?, &args).await;
     }
@@ -26,7 +27,10 @@ pub(super) async fn run(context: &Context, args: PinRm) -> Result<(), Failure> {
     if args.dry_run {
         return dry_run(context, &path).await;
     }
-    let pin = context.client.unpin_path(&path).await?;
+    let pin = match named.first_key_value() {
+        Some((cid, expected)) => context.client.unpin_found(cid, expected).await?,
+        None => context.client.unpin_path(&path).await?,
+    };
     if let Some(path) = followed_path(&path).filter(|path| Followed::of(&pin.options, path).is_some()) {
         eprintln!(
             "Stopped following {path}. Its versions are unpinned, except those that a user or another name has pinned too."

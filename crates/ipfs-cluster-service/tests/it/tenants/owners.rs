@@ -1,6 +1,7 @@
 //! What is done for one owner of a CID leaves the requests of the others as they are.
 
 use super::{call, cluster};
+use crate::peer::{CtlRun, ctl};
 
 #[test]
 fn proc_an_export_gives_each_owner_their_own_request_back() {
@@ -63,6 +64,25 @@ fn proc_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
 
     assert!(remove("ada").stderr.contains("can mean") && member.cids(&ann).len() == 1);
     assert!(remove("ann").code == 0 && member.cids(&ann).is_empty());
+}
+
+#[test]
+fn proc_of_changes_by_one_name_that_each_take_it_away_only_one_succeeds() {
+    let [member] = cluster("crdt");
+    let [ada, ann, _] = member.add_team();
+    let commands = [&["set", "-n", "one"][..], &["set", "-n", "other"], &["rm", "--no-status"]];
+    for (user, login) in [("ada:secret", &ada), ("ann:secret", &ann)].repeat(4) {
+        let cid = member.upload(login, "name=preview", user.as_bytes());
+        let removal = call(member.rest, login, &format!("DELETE /pins/{cid}"), r#"{"expected":{"name":"other"}}"#);
+        assert_ne!(removal.status, 200);
+        let flags = ["--host", &member.peer.api, "--force-http", "--basic-auth", user, "pin"];
+        let run = |command| CtlRun::of(ctl().args(flags).args(command).arg("preview"));
+
+        let runs =
+            std::thread::scope(|scope| commands.map(|it| scope.spawn(move || run(it))).map(|it| it.join().unwrap()));
+
+        assert_eq!(runs.iter().filter(|run| run.code == 0).count(), 1, "{runs:?}");
+    }
 }
 
 #[test]
