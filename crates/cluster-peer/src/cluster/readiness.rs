@@ -140,11 +140,7 @@ impl MainCluster {
     }
 
     fn named_contacts(&self) -> Vec<PeerId> {
-        let named = |address: &Multiaddr| match address.iter().last()? {
-            Protocol::P2p(peer) => Some(peer),
-            _ => None,
-        };
-        self.contacts.lock().iter().filter_map(named).collect()
+        peers_in(&self.contacts.lock()).collect()
     }
 
     fn store_awaited(&self) -> Result<(), ClusterError> {
@@ -302,4 +298,12 @@ impl MainCluster {
             false => Witness::Ahead,
         })
     }
+}
+
+/// The IDs with which these addresses end.
+pub(super) fn peers_in(addresses: &[Multiaddr]) -> impl Iterator<Item = PeerId> {
+    addresses.iter().filter_map(|address| match address.iter().last()? {
+        Protocol::P2p(peer) => Some(peer),
+        _ => None,
+    })
 }

@@ -4,7 +4,7 @@
 //! Trust need not be mutual, and a member can have missed an invitation. So only the refusal of a *sponsor* counts: a member through
 //! which this peer joins, one that has users which this peer has never got, one that knows of its removal, or one of a majority that refuses.
 
-use super::readiness::ASKED_MAX;
+use super::readiness::{ASKED_MAX, peers_in};
 use super::{MainCluster, Parts};
 use cluster_component::component::{CatchUp, Leadership};
 use cluster_component::ports::in_time;
@@ -15,7 +15,6 @@ use cluster_types::admission::Standing;
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId};
 use futures::future::join_all;
-use multiaddr::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -192,11 +191,7 @@ impl MainCluster {
         in_time(&*self.parts.clock, ANSWERED_WITHIN, connecting).await;
         let stored = blocking(|| REFUSING.get(&*self.parts.store)).unwrap_or_default();
         inquiry.refusing = stored.iter().flatten().filter_map(|id| id.parse().ok()).collect();
-        let named = addresses.iter().filter_map(|address| match address.iter().last()? {
-            Protocol::P2p(peer) => Some(peer),
-            _ => None,
-        });
-        named.chain(inquiry.refusing.iter().copied()).collect()
+        peers_in(addresses).chain(inquiry.refusing.iter().copied()).collect()
     }
 
     async fn ask_for_records(&self, peer: PeerId) -> Reply {
