@@ -22,45 +22,50 @@ pub struct PinChange {
     pub expected: Option<Traits>,
 }
 
-/// What a search can have chosen a pin by, and clients can change. A missing field can have any value.
+/// What a search can have chosen a pin by, and clients can change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traits {
+pub struct Traits(Fields);
+
+/// There is nothing in between, so that a mistake in a field does not drop its condition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "give only name, or all of name, metadata (an object), expire_at and timestamp")]
+enum Fields {
+    All { name: String, metadata: BTreeMap<String, String>, expire_at: Timestamp, timestamp: Timestamp },
+    Name(OnlyName),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OnlyName {
     name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expire_at: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timestamp: Option<Timestamp>,
 }
 
 impl Traits {
     /// Those of a pin. Times are in whole seconds, as they are stored.
     #[must_use]
     pub fn of(pin: &Pin) -> Self {
-        let stored = |time: Timestamp| Some(Timestamp::from_unix(time.unix_secs(), 0));
-        Self {
+        let stored = |time: Timestamp| Timestamp::from_unix(time.unix_secs(), 0);
+        Self(Fields::All {
             name: pin.options.name.clone(),
-            metadata: Some(pin.options.metadata.clone().unwrap_or_default()),
+            metadata: pin.options.metadata.clone().unwrap_or_default(),
             expire_at: stored(pin.options.expire_at),
             timestamp: stored(pin.timestamp),
-        }
+        })
     }
 
     /// Only a name.
     #[must_use]
     pub fn named(name: &str) -> Self {
-        Self { name: name.into(), metadata: None, expire_at: None, timestamp: None }
+        Self(Fields::Name(OnlyName { name: name.into() }))
     }
 
     /// Whether a pin has these.
     #[must_use]
     pub fn hold_for(&self, pin: &Pin) -> bool {
-        let its = Self::of(pin);
-        self.name == its.name
-            && (self.metadata.is_none() || self.metadata == its.metadata)
-            && (self.expire_at.is_none() || self.expire_at == its.expire_at)
-            && (self.timestamp.is_none() || self.timestamp == its.timestamp)
+        match &self.0 {
+            Fields::All { .. } => *self == Self::of(pin),
+            Fields::Name(only) => only.name == pin.options.name,
+        }
     }
 }
 
@@ -124,5 +129,20 @@ impl PinChange {
                 _ => (min, max),
             };
         options.expire_at = self.expire_at.unwrap_or(options.expire_at);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_that_is_null_or_misspelt_is_refused() {
+        let read = |json: &str| serde_json::from_str::<Traits>(json).ok();
+        let all = Traits::of(&Pin::new(crate::Cid(Default::default()), PinOptions::default()));
+        let json = serde_json::to_string(&all).expect("written");
+
+        assert_eq!([read(&json), read(r#"{"name":"a"}"#)], [Some(all), Some(Traits::named("a"))]);
+        assert_eq!([read(&json.replace("{}", "null")), read(&json.replace("metadata", "meta"))], [None, None]);
     }
 }

@@ -241,7 +241,7 @@ fn operation(route: Route, path: &str) -> Value {
         Route::PinSet | Route::Unpin => {
             let expected = json!({
                 "type": "object",
-                "description": "The change is refused unless the pin still has these fields",
+                "description": "The change is refused unless the pin still has these fields: all, or only `name`",
                 "required": ["name"],
                 "properties": {
                     "name": {"type": "string"},
