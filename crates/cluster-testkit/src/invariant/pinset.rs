@@ -33,7 +33,8 @@ pub fn same_everywhere(world: &WorldView) -> Result<(), String> {
         Some((other, view)) => {
             let differs = |cid: &&Cid| view.pins.get(cid) != expected.pins.get(cid);
             let cid = view.pins.keys().chain(expected.pins.keys()).find(differs);
-            Err(format!("{first} and {other} have different pins, such as {cid:?}"))
+            let pins = [expected, view].map(|view| view.pins.get(cid?));
+            Err(format!("{first} and {other} have different pins, such as {pins:?}"))
         }
         None => Ok(()),
     }

@@ -110,6 +110,7 @@ impl Row {
         }
         versions
             .into_iter()
+            .filter(|(_, versions)| !is_settled(cid, versions))
             .filter_map(|(owner, versions)| Some((owner.clone(), combination(cid, versions, kind)?)))
             .collect()
     }
@@ -189,6 +190,14 @@ impl Step<'_> {
     }
 }
 
+/// Whether a follower has got the shared combination of these versions. To combine that again can give another result,
+/// which no other peer would show.
+fn is_settled(cid: Cid, versions: &[&Addition]) -> bool {
+    let (shared, others): (Vec<&Addition>, Vec<&Addition>) = versions.iter().partition(|it| it.is_combination());
+    let is_shared = |(height, value): (u64, Bytes)| shared.iter().all(|it| it.height == height && it.value == value);
+    !shared.is_empty() && combination(cid, others, Kind::Shared).is_some_and(is_shared)
+}
+
 /// The height and the value of the addition that combines these versions, as the requests of several owners combine.
 /// `None` if the highest one says the same.
 fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u64, Bytes)> {
@@ -263,6 +272,7 @@ fn is_moved_by_reference(cid: Cid, row: &Row) -> bool {
 mod tests {
     use super::super::{Author, Dot};
     use super::*;
+    use crate::pinset::terms::Terms;
     use cluster_testkit::contract::{cid, pin};
     use cluster_types::Timestamp;
 
@@ -302,6 +312,28 @@ mod tests {
         });
 
         assert_eq!(combination(cid(1), vec![&imported, &moved], Kind::Shared), None);
+    }
+
+    #[test]
+    fn a_follower_has_no_combination_next_to_the_shared_one() {
+        let addition = |author: &str, (height, value)| {
+            let dot = Dot { author: Author::of([author.as_bytes()]), counter: 0 };
+            Addition { dot, height, owner: Some(Owner::followed(PATH)), value }
+        };
+        // The younger one has the lower number, and a client has changed both.
+        let versions = [("one", 5, 10), ("other", 1, 20)].map(|(author, version, secs)| {
+            let mut pin = Pin { timestamp: Timestamp::from_unix(secs, 0), ..pin(1, "site") };
+            Followed { keep: 1, version, by: None }.set(&mut pin.options, PATH);
+            Terms::remember(&mut pin);
+            addition(author, (version, value_of(pin.cid, &pin.to_proto())))
+        });
+        let mut row = Row(versions.into());
+        assert_eq!(row.combined_requests(cid(1), Kind::Provisional).len(), 1);
+
+        let shared = row.combined_requests(cid(1), Kind::Shared);
+        row.0.extend(shared.into_values().map(|shared| addition("trusted", shared)));
+
+        assert_eq!(row.combined_requests(cid(1), Kind::Provisional), Combinations::new());
     }
 
     #[test]
