@@ -6,7 +6,7 @@ use crate::pinlog::Change;
 use cluster_component::component::{Basis, CatchUp, Leadership};
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::ports::in_time;
-use cluster_types::{Cid, PeerId, Requests};
+use cluster_types::{PeerId, Pin, Requests};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,11 +43,12 @@ impl MainCluster {
     }
 
     /// The change for a pin or an upload. Only one that builds on existing requests waits, and only without a leader, which
-    /// would refuse it if these were outdated.
-    pub(super) async fn change_latest<T, F>(&self, cid: Cid, decide: impl Fn(Requests) -> F) -> Result<T, ClusterError>
+    /// would refuse it if these were outdated. An update also depends on the pin that it copies.
+    pub(super) async fn change_latest<T, F>(&self, pin: &Pin, decide: impl Fn(Requests) -> F) -> Result<T, ClusterError>
     where
         F: Future<Output = Result<Change<T>, ClusterError>>,
     {
+        let cid = pin.cid;
         let too_early = self.barrier.begun.load(Ordering::SeqCst);
         let decide = &decide;
         let decide = |mut requests: Requests| async move {
@@ -61,7 +62,10 @@ impl MainCluster {
             basis.into_iter().for_each(|basis| change.add_basis(basis));
             Ok(change)
         };
-        self.pin_log.change(cid, decide).await
+        match pin.options.pin_update {
+            Some(from) => Box::pin(self.pin_log.change_all([cid, from], &[], |[requests, _]| decide(requests))).await,
+            None => self.pin_log.change(cid, decide).await,
+        }
     }
 
     /// Returns false if there is nobody to wait for.

@@ -4,9 +4,11 @@
 use super::MainCluster;
 use super::follow::{IfLast, Restoring, Source};
 use super::sharded::Root;
+use super::tenant::only_of;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::Caller;
+use cluster_component::tasks::blocking;
 use cluster_core::pinset::requests::{repinned_root, replaces, to_update};
 use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::{self, Refusal, follow};
@@ -71,7 +73,7 @@ impl MainCluster {
             pin = follow::unfollowed(pin);
         }
         self.note_replacement(&pin, purpose).await?;
-        let logged = self.change_latest(pin.cid, |requests| self.decide_pin(pin.clone(), purpose, requests)).await?;
+        let logged = self.change_latest(&pin, |requests| self.decide_pin(pin.clone(), purpose, requests)).await?;
         self.finish_pin(logged).await
     }
 
@@ -167,7 +169,7 @@ impl MainCluster {
     }
 
     /// Checks a pin, and fills in its defaults. With `pin_update`, it is a copy of the owner's request for that CID, or
-    /// else of its pin.
+    /// else of its pin, so the change must cover that CID too.
     pub(super) async fn checked(
         &self,
         owner: &Owner,
@@ -180,20 +182,25 @@ impl MainCluster {
         // An update must not land on sharded content.
         let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
         if let Some(from) = pin.options.pin_update.filter(|_| !is_sharded) {
-            match self.pinned(&from).await {
-                Ok(combined) => {
-                    let caller = Caller::current().unwrap_or_default();
-                    let requests = self.raising(self.state.requests(&from)?)?.result;
-                    let own = to_update(&requests, owner, &caller.actor.user).or_else(|| requests.pin());
-                    let source = follow::unfollowed(own.unwrap_or(combined));
-                    return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid);
-                }
+            match Box::pin(self.to_copy(owner, from)).await {
+                Ok(source) => return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid),
                 // As in the reference: a CID that is not pinned can be updated to itself. This pins it.
                 Err(ClusterError::NotPinned) if from == pin.cid => {}
                 Err(error) => return Err(error),
             }
         }
         pinset::prepare(pin, existing, self.policy.get().default_factors(), now).map_err(invalid)
+    }
+
+    /// What an update by this owner copies. A tenant can copy only their own request.
+    async fn to_copy(&self, owner: &Owner, from: Cid) -> Result<Pin, ClusterError> {
+        self.pinned(&from).await?;
+        let mut requests = self.raising(self.stored_requests(from).await?)?.result;
+        if owner.is_user() && blocking(|| self.ledger.rights(owner))?.is_some_and(|rights| rights.tenant) {
+            requests = only_of(owner, &requests);
+        }
+        let caller = Caller::current().unwrap_or_default();
+        to_update(&requests, owner, &caller.actor.user).map(follow::unfollowed).ok_or(ClusterError::NotPinned)
     }
 
     /// Reads a pin, together with those of other requests.

@@ -61,7 +61,7 @@ impl MainCluster {
         }
         self.note_replacement(&pin, purpose).await?;
         let decide = |before| self.decide_request(owner, pin.clone(), purpose, false, before);
-        self.as_logged(owner, self.noted(self.change_latest(pin.cid, decide).await?)).await
+        self.as_logged(owner, self.noted(self.change_latest(&pin, decide).await?)).await
     }
 
     /// Sets the requests of an exported pin, in one change.

@@ -100,9 +100,10 @@ impl MainCluster {
     ) -> Result<(Vec<Owner>, Requests), ClusterError> {
         let mut answers = Answers::new();
         let names = Vec::from_iter(all.iter().flat_map(Restoring::names).map(|(path, _)| path));
+        let copied = all.iter().filter(|it| !it.purpose.is_verbatim()).find_map(|it| it.pin.options.pin_update);
         loop {
-            let decide = |[before]: [Requests; 1]| self.decide_restoring(all, source, &answers, before);
-            match self.pin_log.change_all([cid], &names, decide).await? {
+            let decide = |[before, _]: [Requests; 2]| self.decide_restoring(all, source, &answers, before);
+            match self.pin_log.change_all([cid, copied.unwrap_or(cid)], &names, decide).await? {
                 Outcome::Decided(Restored { owners, requests, failure }) => {
                     let logged = self.noted(requests);
                     return failure.map_or(Ok((owners, logged)), Err);

@@ -45,7 +45,7 @@ impl MainCluster {
             }
             Ok(self.decide_sharded(order, before).await?.map(Either::Right))
         };
-        match self.change_latest(asked.cid, decide).await? {
+        match self.change_latest(asked, decide).await? {
             Either::Left(extended) => self.finish_pin(extended).await.map(|_| Vec::new()),
             Either::Right(root) => self.finish_root(&root, &order.parts, order.hold.as_ref()).await,
         }

@@ -68,6 +68,24 @@ fn sim_two_replacements_that_exchange_two_cids_leave_one_pinned() {
 }
 
 #[test]
+fn sim_two_updates_that_copy_each_other_end_with_one_name() {
+    let pin = |item, name: &str, pin_update| {
+        let pin = Pin::new(cid(item), PinOptions { name: name.into(), pin_update, ..PinOptions::default() });
+        move |c: Arc<MainCluster>| async move { c.pin(pin).await }
+    };
+    for world in clusters() {
+        for millis in 0..20 {
+            assert_eq!(overlap(&world, pin(1, "one", None), 0, pin(2, "two", None)), [true; 2]);
+
+            assert_eq!(overlap(&world, pin(1, "", Some(cid(2))), millis, pin(2, "", Some(cid(1)))), [true; 2]);
+
+            let [one, two] = [1, 2].map(|item| world.0.stored(2, item).expect("pinned").options.name);
+            assert_eq!(one, two, "after {millis} ms");
+        }
+    }
+}
+
+#[test]
 fn sim_a_change_of_a_pin_that_was_found_leaves_one_that_was_made_since() {
     for (cluster, _) in clusters() {
         let expiring = |found: &Pin| {
