@@ -1,6 +1,7 @@
 //! Implements the interfaces of the main component. Read it as a table of contents: most methods only call the one, in
 //! a file next to this one, that does the work.
 
+use super::follow::Source;
 use super::{MainCluster, VERSION, pin};
 use async_trait::async_trait;
 use cluster_component::PageStream;
@@ -263,7 +264,7 @@ impl Copies for MainCluster {
     }
 
     async fn pin_sharded(&self, order: ShardedOrder) -> Result<Vec<Pin>, ClusterError> {
-        self.log_sharded(order).await
+        self.log_sharded(order, Source::Outside).await
     }
 
     async fn recover_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError> {

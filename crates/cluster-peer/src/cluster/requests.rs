@@ -54,14 +54,18 @@ impl MainCluster {
             return Box::pin(self.log_shared(pin, purpose)).await;
         }
         if purpose.is_verbatim() {
-            let restoring = [Restoring { owner: owner.clone(), pin, purpose }];
-            let (owners, logged) =
-                Box::pin(self.log_restoring(restoring[0].pin.cid, &restoring, Source::Outside)).await?;
-            return self.as_logged(&owners[0], logged).await;
+            let request = Restoring { owner: owner.clone(), pin, purpose };
+            return Box::pin(self.log_verbatim(request, Source::Outside)).await;
         }
         self.note_replacement(&pin, purpose).await?;
         let decide = |before| self.decide_request(owner, pin.clone(), purpose, false, before);
         self.as_logged(owner, self.noted(self.change_latest(&pin, decide).await?)).await
+    }
+
+    /// Restores one request, and returns it.
+    pub(super) async fn log_verbatim(&self, request: Restoring, source: Source) -> Result<Pin, ClusterError> {
+        let (owners, logged) = self.log_restoring(request.pin.cid, &[request], source).await?;
+        self.as_logged(&owners[0], logged).await
     }
 
     /// Sets the requests of an exported pin, in one change.

@@ -20,6 +20,8 @@ use std::sync::Arc;
 const OTHER_FORM: &str = "this content is pinned or restored in another form, as a whole or in shards: check the expiry and the \
                           copies of that pin, and change them with `pin set`";
 
+const REMOVED_AGAIN: &str = "this content was pinned and removed again during the restore: repeat it";
+
 impl MainCluster {
     pub(super) async fn log_restored(
         &self,
@@ -28,6 +30,7 @@ impl MainCluster {
         is_dry_run: bool,
     ) -> Result<Restored, ClusterError> {
         let checked = self.check_restorable(chosen, &removed).await;
+        let source = Source::Trash(removed.number);
         let (pin, shards, mut restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
             _ if checked.is_err() => checked,
@@ -40,9 +43,9 @@ impl MainCluster {
                     uploader: None,
                     purpose: Purpose::Missing,
                 };
-                self.log_sharded(order).await.map(drop)
+                self.log_sharded(order, source).await.map(drop)
             }
-            _ => self.restore_request(&mut restored.owner, pin, is_dry_run).await,
+            _ => self.restore_request(&mut restored.owner, pin, source, is_dry_run).await,
         };
         Ok(with_outcome(restored, logged))
     }
@@ -58,6 +61,17 @@ impl MainCluster {
         self.pin_log.check_writable()?;
         let form = self.restored_form(chosen, &removed.pin).await?;
         if form == Whole::of(&removed.pin) { Ok(()) } else { Err(ClusterError::Invalid(OTHER_FORM.into())) }
+    }
+
+    /// Call this in the decision of a restore. An earlier removal would bring back options that a client has replaced
+    /// since, and hide the last one.
+    pub(super) async fn check_source(&self, source: Source, cid: Cid, owner: &Owner) -> Result<(), ClusterError> {
+        let Source::Trash(number) = source else { return Ok(()) };
+        self.feed.catch_up().await?;
+        match blocking(|| trash::latest(&*self.parts.store, &cid, owner))? {
+            Some(last) if last.number > number => Err(ClusterError::Invalid(REMOVED_AGAIN.into())),
+            _ => Ok(()),
+        }
     }
 
     /// Content is pinned either in shards, or as a whole (`None`). Its pin decides that, or else the last `chosen` removal,
@@ -77,11 +91,17 @@ impl MainCluster {
     }
 
     /// Sets `owner` to the one that gets the request.
-    async fn restore_request(&self, owner: &mut Owner, pin: Pin, is_dry_run: bool) -> Result<(), ClusterError> {
+    async fn restore_request(
+        &self,
+        owner: &mut Owner,
+        pin: Pin,
+        source: Source,
+        is_dry_run: bool,
+    ) -> Result<(), ClusterError> {
         let request = Restoring { owner: owner.clone(), pin, purpose: Purpose::Missing };
         *owner = match is_dry_run {
-            true => self.check_restoring(&request, Source::Trash).await?,
-            false => self.log_restoring(request.pin.cid, &[request], Source::Trash).await?.0.remove(0),
+            true => self.check_restoring(&request, source).await?,
+            false => self.log_restoring(request.pin.cid, &[request], source).await?.0.remove(0),
         };
         Ok(())
     }

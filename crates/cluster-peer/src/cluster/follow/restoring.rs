@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 pub(in crate::cluster) enum Source {
     /// An export or a backup. It can bring a name that this cluster has never followed, version by version.
     Outside,
-    /// The trash. This cluster has followed its names, also those without records.
-    Trash,
+    /// The entry of the trash with this number. This cluster has followed its names, also those without records.
+    Trash(u64),
 }
 
 /// A request that a restore sets.
@@ -37,7 +37,7 @@ impl Restoring {
     fn with_later_restores(mut self, existing: &Requests, source: Source) -> Self {
         let Some(own) = existing.by_owner.get(&self.owner) else { return self };
         let replaces =
-            source == Source::Trash || self.purpose == Purpose::Verbatim || self.pin.timestamp < own.timestamp;
+            source != Source::Outside || self.purpose == Purpose::Verbatim || self.pin.timestamp < own.timestamp;
         requests::raise(&mut self.pin, own);
         Self { purpose: if replaces { Purpose::Verbatim } else { Purpose::Extend }, ..self }
     }
@@ -133,6 +133,7 @@ impl MainCluster {
         // The requests of users do not depend on each other, and a CID can have thousands.
         let is_wide = all.len() > 1 && before.by_owner.values().all(|request| request.kind == PinType::Data);
         for request in all {
+            self.check_source(source, request.pin.cid, &request.owner).await?;
             let mut records = Change::none(());
             let planned = match records.add(self.plan_restoring(request, source, answers)?) {
                 Outcome::Decided(planned) => planned,
@@ -191,12 +192,12 @@ impl MainCluster {
         let mut change = Change::none(());
         for (path, followed) in request.names() {
             let mut name = self.read_name(path)?;
-            name.following.raise_restored(path, &mut planned.pin, source == Source::Trash);
+            name.following.raise_restored(path, &mut planned.pin, source != Source::Outside);
             let later = name.versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = name.versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
             match answers.get(path) {
                 _ if name.version(cid).is_some_and(|(_, entry)| *entry == followed) => {
-                    planned.purpose = if source == Source::Trash { Purpose::Extend } else { request.purpose };
+                    planned.purpose = if source != Source::Outside { Purpose::Extend } else { request.purpose };
                 }
                 _ if source == Source::Outside && name.following.is_inherited() && !is_superseded => {
                     name.record(name.following.import(cid));

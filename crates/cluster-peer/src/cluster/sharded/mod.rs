@@ -9,6 +9,7 @@ mod parts;
 mod sweep;
 
 use super::MainCluster;
+use super::follow::Source;
 use super::pin::invalid;
 use super::requests::copies;
 use crate::pinlog::Change;
@@ -33,10 +34,11 @@ pub(super) struct Root {
 
 impl MainCluster {
     /// Pins a root, and then its parts. Returns the pins of the parts. An extension leaves content in the form that it has.
-    pub(super) async fn log_sharded(&self, order: ShardedOrder) -> Result<Vec<Pin>, ClusterError> {
+    pub(super) async fn log_sharded(&self, order: ShardedOrder, source: Source) -> Result<Vec<Pin>, ClusterError> {
         let order = &order;
         let asked = &order.root;
         let decide = |before: Requests| async move {
+            self.check_source(source, asked.cid, &Owner::SHARED).await?;
             let has_other_form = |pin: Pin| !pin.kind.is_part() && pin.reference != asked.reference;
             if order.purpose == Purpose::Extend && before.pin().is_some_and(has_other_form) {
                 let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..asked.options.clone() };

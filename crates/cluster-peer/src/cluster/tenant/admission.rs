@@ -2,6 +2,7 @@
 //! requests at one peer cannot exceed a quota together.
 
 use super::{TenantView, only_of};
+use crate::cluster::follow::{Restoring, Source};
 use crate::usage::{Hold, Ledger, has_quota};
 use async_trait::async_trait;
 use cluster_component::component::{Replacement, Successor, Upload};
@@ -49,13 +50,19 @@ fn complete_bytes(size: Size) -> u64 {
 impl TenantView {
     /// `size` is what the caller knows itself. What a client says of the size is ignored.
     pub(super) async fn admit(&self, mut pin: Pin, purpose: Purpose, size: Size) -> Result<Pin, ClusterError> {
-        check(&pin)?;
-        self.check_predecessor(&mut pin, purpose).await?;
-        let (size, hold) = self.reserve(pin.cid, purpose, size).await?;
-        pin.options.shard_size = complete_bytes(size);
+        let (size, hold) = self.prepare(&mut pin, purpose, size).await?;
         let this = self.clone();
         self.log_held(size, hold, Box::pin(async move { this.cluster.log_request(&this.owner, pin, purpose).await }))
             .await
+    }
+
+    /// For a request from the trash, which has the size that it had.
+    pub(super) async fn admit_restored(&self, mut pin: Pin, source: Source) -> Result<Pin, ClusterError> {
+        let size = Size { is_complete: pin.options.shard_size > 0, bytes: pin.options.shard_size };
+        let (size, hold) = self.prepare(&mut pin, Purpose::Missing, size).await?;
+        let request = Restoring { owner: self.owner.clone(), pin, purpose: Purpose::Missing };
+        let cluster = Arc::clone(&self.cluster);
+        self.log_held(size, hold, Box::pin(async move { cluster.log_verbatim(request, source).await })).await
     }
 
     /// The caller decides from the tenant's requests alone.
@@ -78,6 +85,15 @@ impl TenantView {
             this.count_now(old, Size::default()).await.map(|()| logged)
         };
         self.log_held(size, hold, Box::pin(log)).await
+    }
+
+    /// Checks a request, reserves its room, and gives it its size.
+    async fn prepare(&self, pin: &mut Pin, purpose: Purpose, size: Size) -> Result<(Size, Option<Hold>), ClusterError> {
+        check(pin)?;
+        self.check_predecessor(pin, purpose).await?;
+        let (size, hold) = self.reserve(pin.cid, purpose, size).await?;
+        pin.options.shard_size = complete_bytes(size);
+        Ok((size, hold))
     }
 
     /// Reserves the room for a request. Returns what is known of the size of its content.

@@ -5,6 +5,7 @@ mod admission;
 mod status;
 
 use super::MainCluster;
+use super::follow::Source;
 use super::pin::{check_direct, check_traits};
 use super::restore::with_outcome;
 use async_trait::async_trait;
@@ -219,13 +220,10 @@ impl Pins for TenantView {
         let own = Some(removed).filter(|removed| removed.owner == self.owner).ok_or(ClusterError::NotPinned)?;
         chosen.owner = Some(self.owner.clone());
         let checked = self.cluster.check_restorable(chosen, &own).await;
+        let source = Source::Trash(own.number);
         let (pin, _, restored) = self.cluster.plan_restore(own).await?;
-        let size = Size { is_complete: pin.options.shard_size > 0, bytes: pin.options.shard_size };
-        let logged = if is_dry_run || checked.is_err() {
-            checked
-        } else {
-            self.admit(pin, Purpose::Missing, size).await.map(drop)
-        };
+        let logged =
+            if is_dry_run || checked.is_err() { checked } else { self.admit_restored(pin, source).await.map(drop) };
         Ok(with_outcome(restored, logged))
     }
 

@@ -135,3 +135,20 @@ fn a_restore_of_many_pins_is_not_called_complete_while_a_member_is_down() {
         assert_eq!(checked, [None, Some(None)]);
     }
 }
+
+#[test]
+fn an_entry_is_not_restored_after_a_later_removal_of_its_request() {
+    for cluster in clusters() {
+        let entries = ["preview", "release"].map(|name| {
+            pin(&cluster, PinOptions { name: name.into(), ..copies(1) });
+            unpin(&cluster, 1);
+            listed(&cluster, 2)
+        });
+
+        let restore = |removed| cluster.ask(2, |c| async move { c.restore(removed, false).await }).expect("an answer");
+        assert_eq!(entries.map(|removed| restore(removed).error.is_empty()), [false, true]);
+
+        cluster.run(5);
+        assert_eq!(cluster.stored(0, 1).expect("restored").options.name, "release");
+    }
+}
