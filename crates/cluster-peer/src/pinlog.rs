@@ -191,6 +191,7 @@ impl PinLog {
         loop {
             let read = Vec::from_iter(cids.iter().zip(&requests).map(|(cid, requests)| Basis::of(*cid, requests)));
             let is_any_pinned = requests.iter().any(|requests| !requests.by_owner.is_empty());
+            let position = self.consensus.position();
             let must_wait = match decide(requests).await {
                 Ok(Change { mut decision, pin, removes, result }) if !decision.edits.is_empty() => {
                     if removes {
@@ -201,6 +202,7 @@ impl PinLog {
                     if can_undo && patience::has_given_up() {
                         return Err(ClusterError::NotReady(GIVEN_UP));
                     }
+                    decision.position = position;
                     decision.bases.extend(read);
                     // Raft counts the refusals for each basis.
                     decision.bases.sort_unstable();
@@ -273,12 +275,12 @@ impl PinLog {
     /// follows from its timestamp, so the span of the whole operation, which began earlier, is created only here.
     async fn log(
         &self,
-        Decision { bases, edits }: Decision,
+        Decision { bases, edits, position }: Decision,
         pin: Option<Pin>,
         begun: Timestamp,
     ) -> Result<Verdict, ConsensusError> {
         let Some(cid) = pin.as_ref().map(|pin| pin.cid).or_else(|| edits.iter().find_map(Edit::cid)) else {
-            return self.submit(Decision { bases, edits }).await;
+            return self.submit(Decision { bases, edits, position }).await;
         };
         let actor = Caller::current().map(|caller| caller.actor.clone()).unwrap_or_default();
         let edits = edits.into_iter().map(|edit| edit.by(actor.clone())).collect();
@@ -291,7 +293,7 @@ impl PinLog {
             span.with("allocations", Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX)))
         });
         let span = self.tracer.begin(trace, inner, SpanKind::Internal);
-        let logged = self.submit(Decision { bases, edits }).await;
+        let logged = self.submit(Decision { bases, edits, position }).await;
         trace::end(span, &logged);
         if logged != Ok(Verdict::Outdated) {
             trace::end(root, &logged);

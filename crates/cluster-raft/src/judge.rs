@@ -119,7 +119,7 @@ impl Judge {
                 let is_overtaken = |seen: &u64| bases.iter().any(|basis| can_be_restored(machine, basis, *seen));
                 let is_current = is_next
                     && !seen.get(position as usize).is_some_and(is_overtaken)
-                    && draft.add(Decision { bases: bases.to_vec(), edits })? == Verdict::Applied;
+                    && draft.add(Decision::new(bases.to_vec(), edits))? == Verdict::Applied;
                 outdated.extend((!is_current).then_some(position));
                 for basis in bases {
                     self.note(&basis.subject, group.from, is_current, now);
@@ -151,8 +151,7 @@ impl Judge {
     }
 }
 
-/// Whether the requests of a basis can have been removed since, even if they are the same now.
+/// Whether the CID of a basis can have lost a request since, even if it has the same ones now, or none again.
 fn can_be_restored(machine: &Machine, basis: &Basis, seen: u64) -> bool {
-    let has_requests = basis.digest != [0; 16];
-    has_requests && matches!(&basis.subject, Subject::Cid(cid) if machine.can_have_removed(cid, seen))
+    matches!(&basis.subject, Subject::Cid(cid) if machine.can_have_removed(cid, seen))
 }

@@ -127,6 +127,12 @@ pub trait Consensus: Component {
         judge_then_log(self, decisions).await
     }
 
+    /// How many changes this peer has applied, if the consensus orders them. It then also refuses a decision whose CID
+    /// has lost a request since, which a basis does not show if that was undone.
+    fn position(&self) -> Option<u64> {
+        None
+    }
+
     /// The pinset, for reading.
     fn state(&self) -> Arc<dyn StateRead>;
 

@@ -17,13 +17,21 @@ pub struct Decision {
     pub bases: Vec<Basis>,
     /// With bases, they are of those CIDs and records. They take effect together.
     pub edits: Vec<Edit>,
+    /// The [position](super::Consensus::position) from before it was made. `None`: it was made just now.
+    pub position: Option<u64>,
 }
 
 impl Decision {
+    /// Edits that were just decided from these bases.
+    #[must_use]
+    pub fn new(bases: Vec<Basis>, edits: Vec<Edit>) -> Self {
+        Self { bases, edits, position: None }
+    }
+
     /// Edits that do not depend on the pinset.
     #[must_use]
     pub fn unconditional(edits: Vec<Edit>) -> Self {
-        Self { bases: Vec::new(), edits }
+        Self::new(Vec::new(), edits)
     }
 }
 

@@ -124,7 +124,7 @@ impl Planner {
                 let basis = Basis::of(pin.cid, &self.state.requests(&pin.cid)?);
                 if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
                     tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
-                    decisions.push(Decision { bases: vec![basis], edits: vec![Edit::Place(pin.cid, allocations)] });
+                    decisions.push(Decision::new(vec![basis], vec![Edit::Place(pin.cid, allocations)]));
                 }
             }
             Ok::<_, ClusterError>(())

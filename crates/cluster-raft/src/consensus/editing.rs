@@ -43,7 +43,7 @@ impl RaftConsensus {
         if judges_here {
             self.wait_for_sync().await?;
         }
-        let propose = async |Decision { bases, edits }| {
+        let propose = async |Decision { bases, edits, position }| {
             if bases.is_empty() {
                 return self.propose_edits(running, edits).await.map(|()| Verdict::Applied);
             }
@@ -52,7 +52,7 @@ impl RaftConsensus {
             }
             let mut changes = self.as_changes(running, edits).await?.into_iter();
             let first = changes.next().ok_or_else(|| ConsensusError::Unsupported("a decision needs edits".into()))?;
-            let verdict = self.propose(first, bases, seen).await?;
+            let verdict = self.propose(first, bases, position.unwrap_or(seen)).await?;
             for change in changes.filter(|_| verdict == Verdict::Applied) {
                 self.change(change).await?;
             }

@@ -404,6 +404,10 @@ impl Consensus for RaftConsensus {
         running.runtime.enter(self.propose_decisions(&running, decisions)).await
     }
 
+    fn position(&self) -> Option<u64> {
+        Some(self.running().ok()?.machine.position())
+    }
+
     fn state(&self) -> Arc<dyn StateRead> {
         Arc::clone(&self.parts.state) as Arc<dyn StateRead>
     }

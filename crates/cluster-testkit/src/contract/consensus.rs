@@ -77,9 +77,11 @@ async fn decisions_can_depend_on_records(consensus: &dyn Consensus) {
     let records = || consensus.state().records("decided/").expect("read");
     let empty = Basis::of_records("decided/", &records());
     let record = |item: u64, value| Edit::Record(format!("decided/{item}"), value);
-    let first = |item| Decision {
-        bases: vec![empty.clone()],
-        edits: vec![record(item, Some(vec![1])), Edit::Request(Owner::SHARED, pin(item, "first"))],
+    let first = |item| {
+        Decision::new(
+            vec![empty.clone()],
+            vec![record(item, Some(vec![1])), Edit::Request(Owner::SHARED, pin(item, "first"))],
+        )
     };
 
     assert_eq!(consensus.log_decisions(vec![first(8), first(9)]).await, Ok(vec![Verdict::Applied, Verdict::Outdated]));
@@ -99,8 +101,8 @@ pub async fn run_decisions(consensus: &dyn Consensus) {
     let basis = |item| Basis::of(cid(item), &consensus.state().requests(&cid(item)).expect("read"));
     let present = || basis(9);
     let name = || consensus.state().get(&cid(9)).expect("read").map(|pin| pin.options.name);
-    let naming = |basis, name| Decision { bases: vec![basis], edits: vec![Edit::Request(Owner::SHARED, pin(9, name))] };
-    let unpinning = |basis| Decision { bases: vec![basis], edits: vec![Edit::Unpin(cid(9))] };
+    let naming = |basis, name| Decision::new(vec![basis], vec![Edit::Request(Owner::SHARED, pin(9, name))]);
+    let unpinning = |basis| Decision::new(vec![basis], vec![Edit::Unpin(cid(9))]);
     let unpinned = present();
 
     let verdicts = consensus.log_decisions(vec![naming(unpinned.clone(), "first"), naming(unpinned, "second")]).await;
@@ -116,7 +118,7 @@ pub async fn run_decisions(consensus: &dyn Consensus) {
 
     let pinned = || [8, 9].map(|item| consensus.state().contains(&cid(item)).expect("read"));
     let edits = || vec![Edit::Request(Owner::SHARED, pin(9, "moved")), Edit::Unpin(cid(8))];
-    let moving = |bases| consensus.log_decisions(vec![Decision { bases, edits: edits() }]);
+    let moving = |bases| consensus.log_decisions(vec![Decision::new(bases, edits())]);
     let absent = basis(8);
     consensus.log_pin(pin(8, "old")).await.expect("pinned");
     for bases in [vec![absent, present()], vec![basis(8), first]] {

@@ -3,11 +3,11 @@
 use super::cluster::{Cluster, cid, copies};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Accounts as _, Pins as _};
+use cluster_component::component::{Accounts as _, Basis, Decision, Pins as _, Verdict};
 use cluster_component::ports::Clock as _;
 use cluster_raft::RaftConfig;
 use cluster_types::trash::{Remains, Removed, TrashQuery};
-use cluster_types::{Edit, Owner, Pin, PinMode, PinOptions};
+use cluster_types::{Edit, Owner, Pin, PinMode, PinOptions, Requests};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -151,4 +151,20 @@ fn an_entry_is_not_restored_after_a_later_removal_of_its_request() {
         cluster.run(5);
         assert_eq!(cluster.stored(0, 1).expect("restored").options.name, "release");
     }
+}
+
+#[test]
+fn raft_refuses_a_decision_from_before_a_pin_that_came_and_went() {
+    let cluster = clusters().next().expect("raft");
+    let consensus = cluster.peers[2].consensus();
+    let before = consensus.position();
+    pin(&cluster, copies(1));
+    unpin(&cluster, 1);
+
+    let edits = vec![Edit::Request(Owner::SHARED, Pin::new(cid(1), copies(-1)))];
+    let decision = Decision::new(vec![Basis::of(cid(1), &Requests::default())], edits);
+    let both = [before, consensus.position()].map(|position| Decision { position, ..decision.clone() });
+    let verdicts = cluster.ask(2, |_| async move { consensus.log_decisions(both.into()).await });
+
+    assert_eq!(verdicts, Ok(vec![Verdict::Outdated, Verdict::Applied]));
 }
