@@ -31,7 +31,7 @@ pub use self::decision::{Basis, Decision, Draft, Subject, Verdict, versions_of};
 pub use self::gc_roots::{GcRoots, GcRootsPort};
 pub use self::invitations::Invitations;
 pub use self::jobs::{JobReader, Jobs, Started};
-pub use self::pins::{ChooseOwners, ChooseSuccessor, Pins, Replacement, Successor, Upload};
+pub use self::pins::{ChooseOwners, ChooseSuccessor, Pins, Replacement, Successor, Upload, check_traits};
 pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator};
 pub use self::settings::SharedSettings;
 pub use self::state::{State, StateRead, VisitEntry, VisitPin, WantedPlacement, count_placements, edited};

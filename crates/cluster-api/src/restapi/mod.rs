@@ -12,6 +12,7 @@ mod changes;
 pub mod config;
 mod content;
 mod dashboard;
+mod expected;
 mod invitations;
 mod jobs;
 pub mod openapi;

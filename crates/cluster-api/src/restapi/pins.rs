@@ -3,6 +3,7 @@
 //! A request with a wrong parameter is refused before anything is done. (The reference answers 400, but continues.)
 
 use super::answer::{self, Answer};
+use super::expected::{self, Source};
 use super::parameters::LOCAL;
 use super::parameters::search::{CIDS, CURRENT, FILTER, REQUESTS};
 use super::query::{self, bad_request};
@@ -13,18 +14,12 @@ use cluster_component::component::Started;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Jobs, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
-use cluster_types::pin_change::{PinChange, Traits};
+use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
 use futures::StreamExt;
 use futures::future::join_all;
 use http::HeaderValue;
 use http::header::WARNING;
-use http_body_util::{BodyExt, Limited};
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
-
-/// It has room for the name and the metadata of the largest pin, with each byte escaped.
-const EXPECTED_BYTES_MAX: usize = 4 << 20;
 
 /// For how many CIDs in `cids=` the status is requested at a time.
 const STATUS_AT_ONCE: usize = 32;
@@ -245,12 +240,13 @@ fn options(api: &RestApi, request: &ApiRequest) -> Result<PinOptions, Answer> {
     pin_query::options_from_query(&request.query, now).map_err(|e| bad_request(e.to_string()))
 }
 
-pub(super) async fn pin(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
-    let order = query::cid(hash).and_then(|cid| Ok(Pin::new(cid, options(api, request)?)));
-    match order {
-        Ok(pin) => answer::written(api.rpc.call::<Cluster::Pin>(Target::Local, pin).await, write_pin),
-        Err(refusal) => refusal,
-    }
+pub(super) async fn pin(api: &RestApi, hash: &str, request: &ApiRequest, body: RequestBody) -> Result<Answer, Answer> {
+    let pin = Pin::new(query::cid(hash)?, options(api, request)?);
+    let pinned = match Source::read(&pin.options, body).await? {
+        Some(source) => source.update(&api.rpc, pin).await,
+        None => api.rpc.call::<Cluster::Pin>(Target::Local, pin).await,
+    };
+    Ok(answer::written(pinned, write_pin))
 }
 
 fn change(api: &RestApi, hash: &str, request: &ApiRequest) -> Result<(Cid, PinChange), Answer> {
@@ -260,22 +256,13 @@ fn change(api: &RestApi, hash: &str, request: &ApiRequest) -> Result<(Cid, PinCh
 pub(super) async fn set(api: &RestApi, hash: &str, request: &ApiRequest, body: RequestBody) -> Answer {
     let order = async {
         let (cid, mut change) = change(api, hash, request)?;
-        change.expected = expected(body).await?;
+        change.expected = expected::read(body).await?;
         Ok((cid, change))
     };
     match order.await {
         Ok(order) => answer::written(api.rpc.call::<Cluster::PinSet>(Target::Local, order).await, write_pin),
         Err(refusal) => refusal,
     }
-}
-
-/// Reads the field `expected` of a body. Any other body has no meaning here.
-async fn expected(body: RequestBody) -> Result<Option<Traits>, Answer> {
-    let wrong = |error: &dyn std::fmt::Display| bad_request(format!("error decoding request body: {error}"));
-    let body = Limited::new(body, EXPECTED_BYTES_MAX).collect().await.map_err(|error| wrong(&error))?.to_bytes();
-    let fields: Option<BTreeMap<String, Box<RawValue>>> = serde_json::from_slice(&body).ok();
-    let expected = fields.and_then(|mut fields| fields.remove("expected"));
-    expected.map_or(Ok(None), |json| serde_json::from_str(json.get()).map_err(|error| wrong(&error)))
 }
 
 /// The checks have routes of their own, which an earlier version cannot take for the change.
@@ -302,37 +289,44 @@ async fn checked(api: &RestApi, cid: Cid, check: Result<(), RpcError>) -> Answer
     answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
 }
 
-pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) -> Answer {
-    let order = check_path(path).and_then(|_| options(api, request));
-    match order {
-        Ok(options) => answer::written(
-            api.rpc.call::<Cluster::PinPath>(Target::Local, (path.to_owned(), options)).await,
-            write_pin,
-        ),
-        Err(refusal) => refusal,
-    }
-}
-
-pub(super) async fn unpin(api: &RestApi, hash: &str, body: RequestBody) -> Answer {
-    let (cid, pin) = match async { Ok((query::cid(hash)?, expected(body).await?)) }.await {
-        Ok((cid, None)) => (cid, api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await),
-        Ok((cid, Some(traits))) => (cid, api.rpc.call::<Cluster::UnpinFound>(Target::Local, (cid, traits)).await),
-        Err(refusal) => return refusal,
-    };
-    answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
-}
-
-pub(super) async fn unpin_path(api: &RestApi, path: &str) -> Answer {
-    match check_path(path) {
-        Ok(parsed) => {
-            let mut pin = api.rpc.call::<Cluster::UnpinPath>(Target::Local, path.to_owned()).await;
-            if let Some(cid) = parsed.bare_cid() {
-                pin = naming_pinned_form(api, cid, pin).await;
-            }
-            answer::written(pin, write_pin)
+pub(super) async fn pin_path(
+    api: &RestApi,
+    path: &str,
+    request: &ApiRequest,
+    body: RequestBody,
+) -> Result<Answer, Answer> {
+    check_path(path)?;
+    let options = options(api, request)?;
+    let pinned = match Source::read(&options, body).await? {
+        Some(source) => {
+            let cid = api.rpc.call::<IPFSConnector::Resolve>(Target::Local, path.to_owned()).await;
+            source.update(&api.rpc, Pin::new(cid.map_err(|error| answer::failure(&error))?, options)).await
         }
-        Err(refusal) => refusal,
+        None => api.rpc.call::<Cluster::PinPath>(Target::Local, (path.to_owned(), options)).await,
+    };
+    Ok(answer::written(pinned, write_pin))
+}
+
+pub(super) async fn unpin(api: &RestApi, hash: &str, body: RequestBody) -> Result<Answer, Answer> {
+    let cid = query::cid(hash)?;
+    let pin = match expected::read(body).await? {
+        Some(traits) => api.rpc.call::<Cluster::UnpinFound>(Target::Local, (cid, traits)).await,
+        None => api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await,
+    };
+    Ok(answer::written(naming_pinned_form(api, cid, pin).await, write_pin))
+}
+
+pub(super) async fn unpin_path(api: &RestApi, path: &str, body: RequestBody) -> Result<Answer, Answer> {
+    let cid = check_path(path)?.bare_cid();
+    let mut pin = match (expected::read(body).await?, cid) {
+        (Some(traits), Some(cid)) => api.rpc.call::<Cluster::UnpinFound>(Target::Local, (cid, traits)).await,
+        (Some(_), None) => return Err(bad_request("expected is about one pin: give its CID in place of the path")),
+        (None, _) => api.rpc.call::<Cluster::UnpinPath>(Target::Local, path.to_owned()).await,
+    };
+    if let Some(cid) = cid {
+        pin = naming_pinned_form(api, cid, pin).await;
     }
+    Ok(answer::written(pin, write_pin))
 }
 
 /// Checks the syntax of a path before it is resolved.

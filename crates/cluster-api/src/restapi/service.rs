@@ -218,10 +218,10 @@ impl RestApi {
             Route::VerifyAll => jobs::follow(pins::verify(self, None).await, &request).await,
             Route::Purge => pins::purge(self, argument, &request).await,
             Route::RecoverAll => pins::recover_all(self, &request).await,
-            Route::Pin => pins::pin(self, argument, &request).await,
-            Route::PinPath => pins::pin_path(self, argument, &request).await,
-            Route::Unpin => pins::unpin(self, argument, body).await,
-            Route::UnpinPath => pins::unpin_path(self, argument).await,
+            Route::Pin => pins::pin(self, argument, &request, body).await.unwrap_or_else(|refusal| refusal),
+            Route::PinPath => pins::pin_path(self, argument, &request, body).await.unwrap_or_else(|refusal| refusal),
+            Route::Unpin => pins::unpin(self, argument, body).await.unwrap_or_else(|refusal| refusal),
+            Route::UnpinPath => pins::unpin_path(self, argument, body).await.unwrap_or_else(|refusal| refusal),
             Route::Add => add::add(self, request, body).await,
         }
     }

@@ -187,3 +187,14 @@ pub trait Upload: Send + Sync + 'static {
     /// Sets the request for a root, whose share of the counted bytes is `size`.
     async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError>;
 }
+
+/// For the decision about a pin that a client has found by a search.
+///
+/// # Errors
+/// When it no longer has these traits.
+pub fn check_traits(pin: &Pin, expected: &Traits) -> Result<(), ClusterError> {
+    match expected.hold_for(pin) {
+        true => Ok(()),
+        false => Err(ClusterError::Invalid("the pin has changed since it was found: search again".into())),
+    }
+}

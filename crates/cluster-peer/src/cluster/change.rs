@@ -1,10 +1,11 @@
 //! Changes single options of a pin. Its other options, its time and, if possible, its peers stay.
 
 use super::MainCluster;
-use super::pin::{Check, check_traits, invalid};
+use super::pin::{Check, invalid};
 use super::requests::copies;
 use super::sharded::Root;
 use crate::pinlog::Change;
+use cluster_component::component::check_traits;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{self, labels, requests};

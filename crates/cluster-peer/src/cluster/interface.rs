@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::{
     BlockLease, ChooseOwners, Copies, GcRoots, Leadership, Members, PartsHold, Pins, Replacement, Reports,
-    ShardedOrder, Upload,
+    ShardedOrder, Upload, check_traits,
 };
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker as TrackerRpc;
@@ -79,7 +79,7 @@ impl Pins for MainCluster {
     }
 
     async fn unpin_found(&self, cid: Cid, expected: Traits) -> Result<Pin, ClusterError> {
-        self.log_unpin_if(cid, |pin| pin::check_traits(pin, &expected)).await
+        self.log_unpin_if(cid, |pin| check_traits(pin, &expected)).await
     }
 
     async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError> {

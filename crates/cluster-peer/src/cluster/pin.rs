@@ -15,7 +15,6 @@ use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE};
-use cluster_types::pin_change::Traits;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinType, Purpose, Requests, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,13 +34,6 @@ pub(super) fn check_direct(pin: &Pin) -> Result<(), ClusterError> {
     match pin.options.mode {
         PinMode::Direct => Ok(()),
         PinMode::Recursive => Err(ClusterError::Invalid(format!("{} is pinned recursively", pin.cid))),
-    }
-}
-
-pub(super) fn check_traits(pin: &Pin, expected: &Traits) -> Result<(), ClusterError> {
-    match expected.hold_for(pin) {
-        true => Ok(()),
-        false => Err(ClusterError::Invalid("the pin has changed since it was found: search again".into())),
     }
 }
 

@@ -238,10 +238,11 @@ fn operation(route: Route, path: &str) -> Value {
         Route::UserAdd | Route::UserSet | Route::Password => {
             operation["requestBody"] = json!({"content": content("application/json", schema("UserChange"))});
         }
-        Route::PinSet | Route::Unpin => {
+        Route::PinSet | Route::Unpin | Route::UnpinPath | Route::Pin | Route::PinPath => {
             let expected = json!({
                 "type": "object",
-                "description": "The change is refused unless the pin still has these fields: all, or only `name`",
+                "description": "The change is refused unless the pin still has these fields: all, or only `name`. \
+                                To make a pin, it needs `pin-update`, and is about the pin that is copied",
                 "required": ["name"],
                 "properties": {
                     "name": {"type": "string"},

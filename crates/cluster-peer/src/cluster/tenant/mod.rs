@@ -6,11 +6,11 @@ mod status;
 
 use super::MainCluster;
 use super::follow::Source;
-use super::pin::{check_direct, check_traits};
+use super::pin::check_direct;
 use super::restore::with_outcome;
 use async_trait::async_trait;
 use cluster_component::PageStream;
-use cluster_component::component::{ChooseOwners, Pins, Replacement, Upload};
+use cluster_component::component::{ChooseOwners, Pins, Replacement, Upload, check_traits};
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker;
 use cluster_types::account::Size;

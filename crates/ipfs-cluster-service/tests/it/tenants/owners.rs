@@ -73,8 +73,15 @@ fn proc_of_changes_by_one_name_that_each_take_it_away_only_one_succeeds() {
     let commands = [&["set", "-n", "one"][..], &["set", "-n", "other"], &["rm", "--no-status"]];
     for (user, login) in [("ada:secret", &ada), ("ann:secret", &ann)].repeat(4) {
         let cid = member.upload(login, "name=preview", user.as_bytes());
-        let removal = call(member.rest, login, &format!("DELETE /pins/{cid}"), r#"{"expected":{"name":"other"}}"#);
-        assert_ne!(removal.status, 200);
+        for path in [format!("/pins/{cid}"), format!("/pins/ipfs/{cid}")] {
+            for change in [format!("DELETE {path}"), format!("POST {path}"), format!("POST {path}?pin-update={cid}")] {
+                assert_ne!(
+                    call(member.rest, login, &change, r#"{"expected":{"name":"other"}}"#).status,
+                    200,
+                    "{change}"
+                );
+            }
+        }
         let flags = ["--host", &member.peer.api, "--force-http", "--basic-auth", user, "pin"];
         let run = |command| CtlRun::of(ctl().args(flags).args(command).arg("preview"));
 
