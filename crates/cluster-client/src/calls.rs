@@ -40,7 +40,7 @@ pub(crate) fn escape_path(path: &str) -> String {
     utf8_percent_encode(path.trim_end_matches('/'), PATH).to_string()
 }
 
-fn pins(path: &str) -> String {
+pub(crate) fn pins(path: &str) -> String {
     format!("/pins{}", escape_path(path))
 }
 

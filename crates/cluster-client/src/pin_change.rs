@@ -1,11 +1,11 @@
 //! Changes single options of a pin, and pins that a search has found.
 
-use crate::calls::query;
+use crate::calls::{pins, query};
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
 use crate::features::Feature;
 use cluster_types::pin_change::{PinChange, Traits};
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Pin, PinOptions, pin_query};
 use http::Method;
 
 impl Client {
@@ -24,6 +24,16 @@ impl Client {
     /// See [`ClientError`].
     pub async fn unpin_found(&self, cid: &Cid, expected: &Traits) -> Result<Pin, ClientError> {
         self.object(expecting(Ask::new(Method::DELETE, format!("/pins/{cid}")), Some(expected))).await
+    }
+
+    /// As [`pin_path`](Self::pin_path) with `pin_update`, and fails unless the pin that is copied still has these traits.
+    /// Earlier versions do not check that.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn update_found(&self, path: &str, options: &PinOptions, expected: &Traits) -> Result<Pin, ClientError> {
+        let target = format!("{}?{}", pins(path), pin_query::options_to_query(options));
+        self.object(expecting(Ask::post(target), Some(expected))).await
     }
 
     /// Fails if [`pin_set`](Self::pin_set) would, and changes nothing. Returns the pin as it is.

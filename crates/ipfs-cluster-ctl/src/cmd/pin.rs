@@ -56,17 +56,10 @@ async fn update(context: &Context, args: PinUpdate, named: &Named) -> Result<(),
     if let Some(text) = &args.expire_in {
         options.expire_at = expiry(text)?;
     }
-    let pin = context.client.pin_path(&to, &options).await?;
-    // An update only reads the pin that was found, so this check can follow it.
-    if let Some(expected) = named.get(&from).filter(|_| pin.cid != from)
-        && context.client.allocation(&from).await.is_ok_and(|source| !expected.hold_for(&source))
-    {
-        let text = format!(
-            "{} is pinned with the options of {from}, which was renamed meanwhile: check them with `pin ls`",
-            pin.cid
-        );
-        return Err(Failure::local("updating the pin", text));
-    }
+    let pin = match named.get(&from) {
+        Some(expected) => context.client.update_found(&to, &options, expected).await?,
+        None => context.client.pin_path(&to, &options).await?,
+    };
     finish(context, &pin, &args.wait, Goal::Pinned).await
 }
 

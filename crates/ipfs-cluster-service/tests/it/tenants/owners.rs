@@ -70,7 +70,6 @@ fn proc_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
 fn proc_of_changes_by_one_name_that_each_take_it_away_only_one_succeeds() {
     let [member] = cluster("crdt");
     let [ada, ann, _] = member.add_team();
-    let commands = [&["set", "-n", "one"][..], &["set", "-n", "other"], &["rm", "--no-status"]];
     for (user, login) in [("ada:secret", &ada), ("ann:secret", &ann)].repeat(4) {
         let cid = member.upload(login, "name=preview", user.as_bytes());
         for path in [format!("/pins/{cid}"), format!("/pins/ipfs/{cid}")] {
@@ -83,12 +82,15 @@ fn proc_of_changes_by_one_name_that_each_take_it_away_only_one_succeeds() {
             }
         }
         let flags = ["--host", &member.peer.api, "--force-http", "--basic-auth", user, "pin"];
-        let run = |command| CtlRun::of(ctl().args(flags).args(command).arg("preview"));
+        let update = format!("update --no-status -n third preview {cid}");
+        let commands = ["set -n one preview", "set -n other preview", "rm --no-status preview", &update];
+        let run = |command: &str| CtlRun::of(ctl().args(flags).args(command.split(' ')));
 
         let runs =
             std::thread::scope(|scope| commands.map(|it| scope.spawn(move || run(it))).map(|it| it.join().unwrap()));
 
         assert_eq!(runs.iter().filter(|run| run.code == 0).count(), 1, "{runs:?}");
+        call(member.rest, login, &format!("DELETE /pins/{cid}"), "");
     }
 }
 
