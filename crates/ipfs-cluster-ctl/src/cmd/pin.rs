@@ -10,6 +10,7 @@ use crate::format::Show;
 use cluster_cli::terminal;
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::pin::PinTypeFilter;
+use cluster_types::pin_change::Traits;
 use cluster_types::{Cid, NameFilter, PinMode, PinOptions};
 use futures::TryStreamExt;
 
@@ -57,7 +58,7 @@ async fn update(context: &Context, args: PinUpdate, named: &Named) -> Result<(),
         options.expire_at = expiry(text)?;
     }
     let pin = match named.get(&from) {
-        Some(expected) => context.client.update_found(&to, &options, expected).await?,
+        Some(name) => context.client.update_found(&to, &options, &Traits::named(name)).await?,
         None => context.client.pin_path(&to, &options).await?,
     };
     finish(context, &pin, &args.wait, Goal::Pinned).await

@@ -4,13 +4,12 @@ use crate::cli::{Command, Pin};
 use crate::failure::Failure;
 use cluster_client::Client;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::pin_change::Traits;
 use cluster_types::{Cid, IpfsPath, StateEntry};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 
 /// The pins that were found by their names. A change must fail if they have other ones by then.
-pub(super) type Named = BTreeMap<Cid, Traits>;
+pub(super) type Named = BTreeMap<Cid, String>;
 
 /// Replaces the arguments that are the name of exactly one pin. The command reports any other that is no CID.
 pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Named, Failure> {
@@ -39,7 +38,7 @@ pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Na
             if changes {
                 refuse_other_meanings(client, text, cid).await?;
             }
-            named.insert(cid, Traits::named(text));
+            named.insert(cid, text.clone());
             *text = cid.to_string();
         }
     }

@@ -8,32 +8,34 @@ use crate::format::{human, json};
 use cluster_cli::terminal::harmless;
 use cluster_client::{Client, ClientError};
 use cluster_types::pin_change::{PinChange, Traits};
-use cluster_types::{Cid, GoDuration, Timestamp};
+use cluster_types::{Cid, GoDuration, Pin, Timestamp};
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Concurrent changes share a sync at the peer.
 const CHANGES_AT_ONCE: usize = 16;
 
 const DOING: &str = "reading the change";
 
+const UPDATED_MEANWHILE: &str = "this pin was made from another one during the command, and lacks the change: check it, \
+                                 and repeat the command";
+
+type Parameters = Vec<(String, String)>;
+
 struct Chosen {
     cids: BTreeMap<Cid, Option<Traits>>,
-    /// Why the search can have missed pins. The others are changed all the same.
+    /// What has found them.
+    searches: Vec<Parameters>,
+    /// Why a search can have missed pins. The others are changed all the same.
     behind: Option<String>,
 }
 
 pub(super) async fn run(context: &Context, args: PinSet, named: &Named) -> Result<(), Failure> {
     let (client, change) = (&context.client, change(&args)?);
-    let Chosen { cids, behind } = match args.cids.is_empty() {
+    let Chosen { cids, searches, mut behind } = match args.cids.is_empty() {
         true => find(context, *args.conditions, args.all).await?,
-        false => {
-            let cids = args.cids.iter().map(|text| text.parse::<Cid>().map(|cid| (cid, named.get(&cid).cloned())));
-            Chosen {
-                cids: cids.collect::<Result<_, _>>().map_err(|error| Failure::local("parsing CID", error))?,
-                behind: None,
-            }
-        }
+        false => given(&args.cids, named)?,
     };
     if cids.is_empty() {
         check_owner(client).await?;
@@ -49,7 +51,9 @@ pub(super) async fn run(context: &Context, args: PinSet, named: &Named) -> Resul
     let mut results = stream::iter(cids).map(apply).buffered(CHANGES_AT_ONCE);
     let (verb, outcome) = if args.dry_run { ("would change", "would be changed") } else { ("changed", "changed") };
     let (mut done, mut failed) = (0, 0);
+    let mut changed = BTreeSet::new();
     while let Some((cid, result)) = results.next().await {
+        changed.extend(result.as_ref().ok().and_then(as_successor));
         *if result.is_ok() { &mut done } else { &mut failed } += 1;
         match result {
             Ok(pin) if context.encoding == Encoding::Json => print!("{}", json(&pin)),
@@ -59,11 +63,43 @@ pub(super) async fn run(context: &Context, args: PinSet, named: &Named) -> Resul
             Err(error) => return Err(error.into()),
         }
     }
+    // An update can have copied the options of a chosen pin before they were changed. Its client can also have chosen
+    // its options after that, so it is not changed.
+    let must_search = !args.dry_run && failed == 0;
+    for parameters in searches.iter().filter(|_| must_search) {
+        let (mut pins, reason) = search_current(client, parameters).await?;
+        behind = behind.or(reason.filter(|_| args.cids.is_empty()));
+        while let Some(pin) = pins.try_next().await? {
+            if as_successor(&pin).is_some_and(|it| !changed.contains(&it)) && lacks(&pin, &change) {
+                bulk::show_failed(context, pin.cid, &UPDATED_MEANWHILE);
+                failed += 1;
+            }
+        }
+    }
     eprintln!("{} {outcome}, {failed} failed", human::count(done, "pin"));
     if let Some(reason) = behind {
         return Err(Failure::local("finding all pins that match", reason));
     }
     if failed == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
+}
+
+/// What identifies a pin that an update or a replacement has made.
+fn as_successor(pin: &Pin) -> Option<(Cid, i64)> {
+    pin.options.pin_update.map(|_| (pin.cid, pin.timestamp.unix_secs()))
+}
+
+fn lacks(pin: &Pin, change: &PinChange) -> bool {
+    let mut changed = pin.clone();
+    change.apply_labels(&mut changed.options);
+    change.apply_terms(&mut changed.options);
+    changed.to_proto() != pin.to_proto()
+}
+
+fn given(texts: &[String], named: &Named) -> Result<Chosen, Failure> {
+    let with_name = |cid| (cid, named.get(&cid).map(|name| Traits::named(name)));
+    let cids = texts.iter().map(|text| text.parse().map(with_name)).collect::<Result<_, _>>().doing("parsing CID")?;
+    let by_name = |name: &String| vec![("name".into(), name.clone()), ("match".into(), "exact".into())];
+    Ok(Chosen { cids, searches: named.values().map(by_name).collect(), behind: None })
 }
 
 /// A renewal for a mistyped owner must not pass for done. Only admins can list the tenants.
@@ -135,11 +171,19 @@ async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<Chos
     let is_chosen = !parameters.is_empty();
     // Shards change with their root. Without a limit, there is one page.
     parameters.push(("filter".into(), "pin,meta-pin".into()));
-    let current = [&parameters[..], &[("current".into(), "true".into())]].concat();
-    let (page, behind) = match context.client.search(&current).await {
-        Err(ClientError::Api { code: 500.., message }) => (context.client.search(&parameters).await?, Some(message)),
-        page => (page?, None),
-    };
-    let cids = page.results.map_ok(|pin| (pin.cid, is_chosen.then(|| Traits::of(&pin)))).try_collect().await?;
-    Ok(Chosen { cids, behind })
+    let (pins, behind) = search_current(&context.client, &parameters).await?;
+    let cids = pins.map_ok(|pin| (pin.cid, is_chosen.then(|| Traits::of(&pin)))).try_collect().await?;
+    Ok(Chosen { cids, searches: vec![parameters], behind })
+}
+
+/// Also returns why the peer can have missed changes.
+async fn search_current(
+    client: &Client,
+    parameters: &[(String, String)],
+) -> Result<(BoxStream<'static, Result<Pin, ClientError>>, Option<String>), Failure> {
+    let current = [parameters, &[("current".into(), "true".into())]].concat();
+    Ok(match client.search(&current).await {
+        Err(ClientError::Api { code: 500.., message }) => (client.search(parameters).await?.results, Some(message)),
+        page => (page?.results, None),
+    })
 }

@@ -10,6 +10,7 @@ use cluster_cli::terminal::{Prompt, harmless};
 use cluster_client::{Client, ClientError};
 use cluster_types::bulk::LineResult;
 use cluster_types::follow::{Followed, followed_path};
+use cluster_types::pin_change::Traits;
 use cluster_types::{Cid, Timestamp};
 use futures::{TryStreamExt, stream};
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ pub(super) async fn run(context: &Context, args: PinRm, named: &Named) -> Result
         return dry_run(context, &path).await;
     }
     let pin = match named.first_key_value() {
-        Some((cid, expected)) => context.client.unpin_found(cid, expected).await?,
+        Some((cid, name)) => context.client.unpin_found(cid, &Traits::named(name)).await?,
         None => context.client.unpin_path(&path).await?,
     };
     if let Some(path) = followed_path(&path).filter(|path| Followed::of(&pin.options, path).is_some()) {

@@ -2,6 +2,8 @@
 
 use super::{call, cluster};
 use crate::peer::{CtlRun, ctl};
+use std::io::Read;
+use std::process::Stdio;
 
 #[test]
 fn proc_an_export_gives_each_owner_their_own_request_back() {
@@ -107,4 +109,27 @@ fn proc_the_last_line_for_a_cid_counts_in_the_list_of_a_tenant() {
 
     let names = member.ask(&ann, "GET /allocations").lines().into_iter().map(|pin| pin["name"].clone());
     assert_eq!(Vec::from_iter(names), ["last"; 100]);
+}
+
+#[test]
+fn proc_a_renewal_of_all_pins_fails_for_a_successor_that_it_has_missed() {
+    let [member] = cluster("crdt");
+    let [ada, ..] = member.add_team();
+    // Their lines fill the pipe, so the command cannot end before they are read.
+    let options = format!("expire-in=1h&name={}", "n".repeat(3_000));
+    let old = Vec::from_iter((0..40).map(|byte| member.upload(&ada, &options, &[byte])));
+    let new = member.upload(&ada, "no-pin=true", b"new");
+    let flags = ["--host", &member.peer.api, "--force-http", "--basic-auth", "ada:secret"];
+    let command = "pin set --all --expire-in never".split(' ');
+    let mut renewal = ctl().args(flags).args(command).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    renewal.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+    assert_eq!(
+        call(member.rest, &ada, &format!("POST /pins/{new}?expire-in=1h&pin-update={}", old[0]), "").status,
+        200
+    );
+
+    let ended = renewal.wait_with_output().unwrap();
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("40 pins changed, 1 failed"));
+    assert_eq!(ended.status.code(), Some(1));
 }
