@@ -363,7 +363,7 @@ impl TrackerShell {
         let pin = pin.ok_or_else(|| WorkError::Postponed(UNPINNED_MEANWHILE.into()))?;
         let may_be_repair = self.driven().machine.may_be_repair(cid);
         let is_damaged = || Ok::<_, StoreError>(read(&self.driven().rows, cid)?.is_some_and(|row| row.is_damaged()));
-        let is_shown = may_be_repair && is_damaged().map_err(failure)?;
+        let is_shown = may_be_repair && blocking(is_damaged).map_err(failure)?;
         let is_repair = is_shown || self.integrity.is_marked(cid).map_err(failure)?;
         if is_repair && !is_shown {
             self.integrity.note_damage(&[*cid], NOTICED);
@@ -452,7 +452,7 @@ impl TrackerShell {
     /// Begins a span for the work on a pin. Its start is the time when the pin was queued.
     fn begin_span(&self, trace: impl FnOnce() -> TraceId, name: &'static str, cid: &Cid) -> Option<Begun> {
         let span = self.parts.tracer.begin(trace, name, SpanKind::Internal)?;
-        let Ok(Some(row)) = read(&*self.parts.store, cid) else { return Some(span) };
+        let Ok(Some(row)) = blocking(|| read(&*self.parts.store, cid)) else { return Some(span) };
         let attempt = Value::Number(i64::from(row.attempts) + 1);
         Some(span.since(row.since).with("cid", Value::Text(cid.to_string())).with("attempt", attempt))
     }
@@ -593,8 +593,9 @@ impl PinTracker for TrackerComponent {
     }
 
     async fn recover(&self, cid: &Cid) -> Result<PinInfo, TrackerError> {
-        let known = self.0.state.contains(cid)? || read(&*self.0.parts.store, cid)?.is_some();
-        if !known {
+        let is_known =
+            |this: &TrackerShell, cid: &Cid| Ok(this.state.contains(cid)? || read(&*this.parts.store, cid)?.is_some());
+        if !self.0.read_about(*cid, is_known).await? {
             return Err(TrackerError::NotPinned);
         }
         self.0.status_now(cid).await;
