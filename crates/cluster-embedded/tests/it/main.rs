@@ -5,6 +5,7 @@ mod content;
 mod damage;
 mod disks;
 mod files;
+mod gc;
 mod kubo;
 mod liar;
 mod names;
