@@ -28,9 +28,15 @@ pub struct Traits(Fields);
 
 /// There is nothing in between, so that a mistake in a field does not drop its condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "give only name, or all of name, metadata (an object), expire_at and timestamp")]
+#[serde(untagged, expecting = "give only name, or all of name, metadata, expire_at and timestamp")]
 enum Fields {
-    All { name: String, metadata: BTreeMap<String, String>, expire_at: Timestamp, timestamp: Timestamp },
+    All {
+        name: String,
+        #[serde(deserialize_with = "null_as_empty")]
+        metadata: BTreeMap<String, String>,
+        expire_at: Timestamp,
+        timestamp: Timestamp,
+    },
     Name(OnlyName),
 }
 
@@ -132,17 +138,22 @@ impl PinChange {
     }
 }
 
+/// The API shows a pin without metadata that way.
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_field_that_is_null_or_misspelt_is_refused() {
+    fn a_field_that_is_null_or_misspelt_drops_no_condition() {
         let read = |json: &str| serde_json::from_str::<Traits>(json).ok();
         let all = Traits::of(&Pin::new(crate::Cid(Default::default()), PinOptions::default()));
         let json = serde_json::to_string(&all).expect("written");
 
         assert_eq!([read(&json), read(r#"{"name":"a"}"#)], [Some(all), Some(Traits::named("a"))]);
-        assert_eq!([read(&json.replace("{}", "null")), read(&json.replace("metadata", "meta"))], [None, None]);
+        assert_eq!([read(&json.replace("{}", "null")), read(&json.replace("metadata", "meta"))], [read(&json), None]);
     }
 }

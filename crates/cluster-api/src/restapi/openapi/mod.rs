@@ -246,7 +246,7 @@ fn operation(route: Route, path: &str) -> Value {
                 "required": ["name"],
                 "properties": {
                     "name": {"type": "string"},
-                    "metadata": {"type": "object", "additionalProperties": {"type": "string"}},
+                    "metadata": {"type": ["object", "null"], "additionalProperties": {"type": "string"}},
                     "expire_at": {"type": "string", "format": "date-time"},
                     "timestamp": {"type": "string", "format": "date-time"},
                 },
