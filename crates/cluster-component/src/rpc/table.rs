@@ -488,7 +488,7 @@ rpc_table! {
         /// The status of several pins.
         Trusted unary Statuses (Vec<CidOf>) -> Vec<PinInfo> = |c, cids| statuses(&*c.tracker, cids);
         /// The number of queued pins.
-        Closed unary PinQueueSize (()) -> u64 = |c, ()| value(c.tracker.pin_queue_len());
+        Closed unary PinQueueSize (()) -> u64 = |c, ()| value(crate::tasks::blocking(|| c.tracker.pin_queue_len()));
     }
     /// The IPFS daemon.
     IPFSConnector {
