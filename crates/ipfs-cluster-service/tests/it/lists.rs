@@ -120,6 +120,25 @@ fn proc_an_export_extends_content_that_has_another_form_by_now() {
 }
 
 #[test]
+fn proc_the_last_line_for_a_cid_counts_also_if_one_has_it_in_shards() {
+    let [home, files] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    embedded::init(home.path());
+    let peer = Peer::start(home.path());
+    let path = files.path().join("file");
+    std::fs::write(&path, crate::tree::bytes(1, 700_000)).unwrap();
+    let root = embedded::add(&peer, &["--shard", "--name=sharded", path.to_str().unwrap()]);
+    let sharded = ask(&peer, "GET /allocations?requests=true", "").1;
+    let whole = serde_json::json!({"cid": root, "name": "whole"}).to_string() + "\n";
+
+    for (list, name) in [(format!("{sharded}{whole}"), "whole"), (format!("{whole}{sharded}"), "sharded")] {
+        let results = ask(&peer, "POST /pins?replication=1", &list).1;
+
+        assert!(!results.contains("error"), "{results}");
+        assert_eq!(ask(&peer, &format!("GET /allocations/{root}"), "").1.parse::<Value>().unwrap()["name"], name);
+    }
+}
+
+#[test]
 fn proc_a_line_of_a_root_does_not_hide_the_failure_of_another_one() {
     let home = tempfile::tempdir().unwrap();
     embedded::init(home.path());

@@ -2,17 +2,15 @@
 
 use super::options::Defaults;
 use super::order::Turn;
+use super::sharded::Sharded;
 use crate::restapi::pin_list::{Content, Line, REQUESTS};
 use crate::restapi::query::{Pairs, first};
-use cluster_component::component::ShardedOrder;
 use cluster_component::patience;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, StateEntry};
-use futures::{StreamExt, stream};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -26,15 +24,6 @@ const ERROR_BYTES_MAX: usize = 1_000;
 
 /// Parsed requests can take ten times the size of their line, so large ones are restored one at a time.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(1);
-
-/// For how many roots of sharded content the daemon looks up the shards at a time.
-const ROOTS_AT_ONCE: usize = 64;
-
-const WITHOUT_ROOT: &str = "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed, or has \
-     another form by now";
-
-/// The error for each pin of sharded content. It is empty after a success.
-type Outcomes = BTreeMap<Cid, String>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -51,7 +40,7 @@ pub(super) struct Job {
     /// How the lines with requests are set. If they only extend, the others do too.
     pub(super) purpose: Purpose,
     pub(super) defaults: Defaults,
-    pub(super) sharded: Outcomes,
+    pub(super) sharded: Sharded,
 }
 
 impl Line<Cid> {
@@ -80,9 +69,9 @@ impl Job {
             // What is rare and large is in a box.
             match self.action {
                 Action::Pin if first(&pairs, REQUESTS).len() > LARGE_BYTES => {
-                    Box::pin(self.pin_alone(cid, pairs)).await
+                    Box::pin(self.pin_alone(line.number, cid, pairs)).await
                 }
-                Action::Pin => self.pin(cid, pairs).await,
+                Action::Pin => self.pin(line.number, cid, pairs).await,
                 Action::Unpin => {
                     self.rpc.call::<Cluster::Unpin>(Target::Local, cid).await.map(drop).map_err(|error| error.message)
                 }
@@ -105,19 +94,19 @@ impl Job {
     }
 
     /// This is a task, so that it does not keep its turn while its client is not reading.
-    async fn pin_alone(self: Arc<Self>, cid: Cid, pairs: Pairs) -> Result<(), String> {
+    async fn pin_alone(self: Arc<Self>, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let task = tokio::spawn(patience::carry(async move {
             let _turn = LARGE_REQUESTS.acquire().await;
-            self.pin(cid, pairs).await
+            self.pin(line, cid, pairs).await
         }));
         AbortOnDropHandle::new(task).await.map_err(|error| error.to_string())?
     }
 
-    async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
+    async fn pin(&self, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data
-            && let Some(error) = self.sharded_error(&pin.cid, requests.as_ref())
+            && let Some(error) = self.sharded.error(&cid, requests.as_ref().filter(|_| self.purpose == Purpose::Extend))
         {
             return Err(error.to_owned());
         }
@@ -127,7 +116,7 @@ impl Job {
                 Box::pin(restore(&self.rpc, &pin, whole, self.purpose)).await
             }
             _ if pin.kind != PinType::Data => {
-                requests.unwrap_or_else(|| names_of_root(&pin)).lost_with_shards().map_or(Ok(()), Err)
+                requests.unwrap_or_else(|| names_of(&pin)).lost_with_shards().map_or(Ok(()), Err)
             }
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await,
             None if self.purpose == Purpose::Extend => {
@@ -137,6 +126,7 @@ impl Job {
                 let requests = Requests::shared(Pin { timestamp, ..pin.clone() });
                 Box::pin(restore(&self.rpc, &pin, requests, self.purpose)).await
             }
+            None if self.sharded.replaces(&cid, line) => names_of(&pin).lost_with_shards().map_or(Ok(()), Err),
             None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
         }?;
         let Some(owner) = expired.first() else { return Ok(()) };
@@ -146,14 +136,6 @@ impl Job {
             owner.as_str(),
             expired.len()
         ))
-    }
-
-    /// The error of a line of sharded content, which was pinned before all other lines. Content that was extended in another
-    /// form does not need its listed parts.
-    fn sharded_error(&self, cid: &Cid, requests: Option<&Requests>) -> Option<&str> {
-        let owners = requests.iter().flat_map(|all| all.by_owner.keys()).filter(|_| self.purpose == Purpose::Extend);
-        let of_root = owners.filter_map(Owner::as_sharded).find_map(|(root, _)| self.sharded.get(&root));
-        Some(self.sharded.get(cid).or(of_root).map_or(WITHOUT_ROOT, String::as_str)).filter(|error| !error.is_empty())
     }
 
     /// The requests of a line that have not expired, if it has any, and the owners of the others.
@@ -183,32 +165,11 @@ impl Job {
     }
 }
 
-/// The requests of followed names that the listed pin of a sharded root shows.
-fn names_of_root(pin: &Pin) -> Requests {
-    let names = Followed::all(&pin.options).filter(|_| pin.kind == PinType::Meta);
+/// The requests of followed names that a listed pin shows, unless it is a part.
+fn names_of(pin: &Pin) -> Requests {
+    let names = Followed::all(&pin.options).filter(|_| !pin.kind.is_part());
     let by_owner = names.map(|(path, _)| (Owner::followed(path), Pin::new(pin.cid, Default::default()))).collect();
     Requests { by_owner, allocations: Vec::new() }
-}
-
-/// Pins each root together with all its parts, wherever their lines are.
-pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>, purpose: Purpose) -> Outcomes {
-    let (roots, parts): (Vec<Pin>, Vec<Pin>) = pins.into_iter().partition(|pin| pin.kind == PinType::Meta);
-    let parts = &Arc::new(parts.into_iter().map(|pin| (pin.cid, pin)).collect());
-    let restore = |root: Pin| async move {
-        let order = ShardedOrder { root, parts: Arc::clone(parts), hold: None, uploader: None, purpose };
-        (order.root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, order).await)
-    };
-    let mut restored = stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE);
-    let mut outcomes = Outcomes::new();
-    while let Some((root, result)) = restored.next().await {
-        result.iter().flatten().for_each(|part| _ = outcomes.entry(part.cid).or_default());
-        // All lines of a root share one outcome, so none of them may hide the failure of another.
-        let outcome = outcomes.entry(root).or_default();
-        if let Err(error) = result {
-            *outcome = error.message;
-        }
-    }
-    outcomes
 }
 
 /// Sets the requests of an exported pin. They keep their times, and so their IDs.

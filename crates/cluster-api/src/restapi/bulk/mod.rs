@@ -6,6 +6,7 @@
 mod job;
 mod options;
 mod order;
+mod sharded;
 
 use super::answer::{self, Answer};
 use super::parameters::pin::EXTEND;
@@ -28,6 +29,7 @@ use http_body_util::BodyExt;
 use job::{Action, Job};
 use options::Defaults;
 use order::LineOrder;
+use sharded::Sharded;
 use std::io::{self, Read};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
@@ -90,7 +92,7 @@ async fn try_change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Re
         Ok((found, list, defaults))
     });
     let ((notes, sharded), list, defaults) = surveyed.await.map_err(|error| bad_request(error.to_string()))?;
-    let sharded = job::restore_sharded(&api.rpc, sharded, purpose).await;
+    let sharded = Sharded::restore(&api.rpc, sharded, purpose).await;
     let job = Job { rpc: api.rpc.clone(), action, purpose, defaults, sharded };
     let mut response = answer::stream(carry_out(list, Arc::new(job)), request.takes_trailers, |result, out| {
         out.extend(answer::line(result))
@@ -139,8 +141,8 @@ async fn receive(lists: &Lists, mut body: RequestBody) -> Result<Spool, Answer> 
     ))
 }
 
-/// Returns the warnings about a list, and its pins of sharded content.
-fn survey(list: impl Read, action: Action, defaults: &Defaults) -> io::Result<(Notes, Vec<Pin>)> {
+/// Returns the warnings about a list, and its pins of sharded content with the numbers of their lines.
+fn survey(list: impl Read, action: Action, defaults: &Defaults) -> io::Result<(Notes, Vec<(u64, Pin)>)> {
     let mut sharded = Vec::new();
     let mut sharded_bytes = 0;
     let mut overriding = 0;
@@ -151,7 +153,7 @@ fn survey(list: impl Read, action: Action, defaults: &Defaults) -> io::Result<(N
             && !first(&pairs, "type").is_empty()
         {
             sharded_bytes += size_of::<Pin>() + defaults.memory_bytes(&pairs);
-            sharded.extend(defaults.pin(cid, pairs));
+            sharded.extend(defaults.pin(cid, pairs).map(|pin| (line.number, pin)));
         }
         if sharded_bytes > scaled(SHARDED_BYTES) {
             return Err(io::Error::other(
