@@ -4,6 +4,8 @@ use crate::peer::{CtlRun, Peer, ctl};
 use crate::pinsvc;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::{Value, json};
+use std::io::Read;
+use std::process::Stdio;
 
 fn cid(number: u16) -> String {
     let bytes = [&[1, 0x55, 0x12, 32][..], &number.to_be_bytes(), &[7; 30]].concat();
@@ -54,4 +56,30 @@ fn proc_an_import_copies_all_pages_keeps_existing_pins_and_lists_missing_content
     assert_eq!(again.stdout, format!("{} | pin 2 | pinning\n", cid(2)));
     assert_eq!(options(&new, 0), json!(["pin 0", {"Key": "ä"}, 1]));
     assert_eq!(options(&new, 1), json!(["mine", {"own": "yes"}, -1]));
+}
+
+#[test]
+fn proc_an_import_leaves_the_pins_that_a_client_makes_meanwhile() {
+    let homes = [(); 2].map(|()| tempfile::tempdir().expect("home"));
+    let kubos = [(); 2].map(|()| FakeKubo::start());
+    let [old, new] = [0, 1].map(|at| Peer::with(homes[at].path(), &kubos[at]));
+    let add = |peer, numbers: &[u16], flag| {
+        let list = homes[0].path().join("list");
+        std::fs::write(&list, Vec::from_iter(numbers.iter().copied().map(cid)).join("\n")).expect("written");
+        ok(peer, &["pin", "add", flag, "--file", list.to_str().expect("a path")]);
+    };
+    let (late, expiring): (Vec<u16>, Vec<u16>) = (0..990).partition(|number| number % 10 == 0);
+    add(&old, &Vec::from_iter(0..990), "--name=old");
+    // The warnings about these fill the pipe, so the import waits between its lookups and its list.
+    add(&new, &expiring, "--expire-in=1h");
+    let url = format!("http://127.0.0.1:{}", pinsvc::port(homes[0].path()));
+    let args = ["--host", &new.api, "pin", "import", "--no-wait", "--service", &url];
+    let mut import =
+        ctl().env("PINNING_SERVICE_TOKEN", "any").args(args).stderr(Stdio::piped()).spawn().expect("started");
+    import.stderr.as_mut().expect("a pipe").read_exact(&mut [0; 10_000]).expect("warnings");
+
+    add(&new, &late, "--name=release");
+
+    assert!(import.wait_with_output().expect("ended").status.success());
+    assert_eq!(ok(&new, &["pin", "ls", "--name", "release", "--count"]), "99\n");
 }

@@ -101,7 +101,8 @@ impl TenantView {
         let requests = self.cluster.stored_requests(cid).await?;
         let (rights, known) =
             self.with_ledger(move |ledger, owner| Ok((ledger.rights(owner)?, ledger.size(&cid)?))).await?;
-        if rights.is_none() && !purpose.is_verbatim() {
+        // A restore can bring requests before their users.
+        if rights.is_none() && !matches!(purpose, Purpose::Verbatim | Purpose::Missing) {
             return Err(ClusterError::Invalid(
                 "the owner is not a user of the cluster: see `ipfs-cluster-ctl user ls`".into(),
             ));

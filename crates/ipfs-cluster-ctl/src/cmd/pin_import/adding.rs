@@ -1,4 +1,4 @@
-//! Adds the pins of a page that the cluster lacks. A list replaces the options of existing pins, so each is looked up.
+//! Adds the pins of a page that the cluster lacks. Existing pins stay as they are, so each is looked up.
 
 use super::report::{Lost, Meter};
 use crate::format::human;
@@ -90,7 +90,12 @@ impl<'a> Import<'a> {
 
     async fn pin(&mut self, pins: &[RemotePin], meter: &Meter) -> Result<(), ClientError> {
         let line = |pin| serde_json::to_string(pin).expect("a pin has only text") + "\n";
-        let mut results = self.client.pin_list(pins.iter().map(line).collect::<String>().into(), &self.options).await?;
+        let list: Vec<u8> = pins.iter().map(line).collect::<String>().into();
+        // A client can have made one of these pins since it was looked up. Earlier versions can only replace that.
+        let mut results = match self.client.extend_pins(list.clone(), &self.options).await {
+            Err(ClientError::Unsupported(_)) => self.client.pin_list(list, &self.options).await?,
+            results => results?,
+        };
         // Each line gets a result, in order.
         for pin in pins {
             let result = results.try_next().await?.filter(|result| result.cid.is_none_or(|cid| cid == pin.cid));
