@@ -13,7 +13,7 @@ use crate::ports::SystemClock;
 use crate::state::{OfflineError, Overrides};
 use cluster_component::ports::Clock;
 use cluster_types::cid::CidError;
-use cluster_types::{Cid, Pin, StateEntry, Timestamp};
+use cluster_types::{Cid, Pin, Requests, StateEntry, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
@@ -31,7 +31,7 @@ const READ_AHEAD: usize = 32 << 10;
 const PARTS_AHEAD: usize = 4;
 const PART_ROWS: usize = 1_000;
 
-/// The valid pins of an import. Each CID comes only once: if the input has several pins of it, the last one counts.
+/// The valid pins of an import. Each CID comes only once: if the input has several pins of it, they are [`combined`].
 #[derive(Debug)]
 pub(crate) struct Checked {
     file: File,
@@ -111,8 +111,7 @@ impl Checked {
     /// Returns the pins in the form in which they are stored.
     pub(crate) fn into_rows(self) -> Result<impl Iterator<Item = Result<(Cid, Vec<u8>), OfflineError>>, OfflineError> {
         let (file, mut begin) = (Arc::new(self.file), 0);
-        let mut merged =
-            Merged { runs: Vec::with_capacity(self.ends.len()), heads: BinaryHeap::new(), last: Vec::new() };
+        let mut merged = Merged { runs: Vec::with_capacity(self.ends.len()), heads: BinaryHeap::new() };
         for (number, end) in self.ends.into_iter().enumerate() {
             let run = Run { file: Arc::clone(&file), at: begin, end };
             merged.runs.push(BufReader::with_capacity(READ_AHEAD, run));
@@ -167,27 +166,44 @@ fn write_runs(parts: mpsc::Receiver<Vec<StateEntry>>, overrides: &Overrides) -> 
 /// The sort key of a pin, and the pin in its stored form.
 type Row = (Vec<u8>, Vec<u8>);
 
-/// Sorts the pins by their keys. Of several pins of one CID, the last is kept.
+/// The stored form of two pins of one CID. Each owner has the last of their requests.
+fn combined(earlier: &[u8], later: Vec<u8>) -> Vec<u8> {
+    let [Ok(mut earlier), Ok(mut both)] = [earlier, &later].map(|stored| Requests::from_proto(stored, None)) else {
+        return later;
+    };
+    earlier.by_owner.retain(|owner, _| !both.by_owner.contains_key(owner));
+    if earlier.by_owner.is_empty() {
+        return later;
+    }
+    both.by_owner.extend(earlier.by_owner);
+    earlier.allocations.retain(|peer| !both.allocations.contains(peer));
+    both.allocations.extend(earlier.allocations);
+    let most = both.pin().and_then(|pin| usize::try_from(pin.options.replication_factor_max).ok());
+    both.allocations.truncate(most.unwrap_or(0));
+    both.to_proto().unwrap_or(later)
+}
+
+/// Sorts the pins by their keys. Several pins of one CID become one.
 fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
     // The sort is stable, so pins of the same CID keep their order.
     rows.sort_by(|a, b| a.0.cmp(&b.0));
     rows.dedup_by(|later, earlier| {
         let same = later.0 == earlier.0;
         if same {
-            std::mem::swap(later, earlier);
+            earlier.1 = combined(&earlier.1, std::mem::take(&mut later.1));
         }
         same
     });
     rows
 }
 
-/// Keeps the pins in their order. Of several pins of one CID, the last is kept, in the place of the first.
+/// Keeps the pins in their order. Several pins of one CID become one, in the place of the first.
 fn as_they_came(rows: Vec<Row>) -> Vec<Row> {
-    let mut places = BTreeMap::new();
+    let mut places = BTreeMap::<Vec<u8>, usize>::new();
     let mut kept: Vec<Row> = Vec::with_capacity(rows.len());
     for row in rows {
         match places.get(&row.0) {
-            Some(place) => kept[*place] = row,
+            Some(place) => kept[*place].1 = combined(&kept[*place].1, row.1),
             None => {
                 places.insert(row.0.clone(), kept.len());
                 kept.push(row);
@@ -232,11 +248,11 @@ fn read_part(run: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(part)
 }
 
-/// The next row of a run. The smallest key comes first; of equal keys, the one in the latest run.
+/// The next row of a run. The smallest key comes first; of equal keys, the one in the earliest run.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Head {
     key: Vec<u8>,
-    run: Reverse<usize>,
+    run: usize,
     pin: Vec<u8>,
 }
 
@@ -244,7 +260,6 @@ struct Head {
 struct Merged {
     runs: Vec<BufReader<Run>>,
     heads: BinaryHeap<Reverse<Head>>,
-    last: Vec<u8>,
 }
 
 impl Merged {
@@ -252,7 +267,7 @@ impl Merged {
     fn take_up(&mut self, number: usize) -> io::Result<()> {
         let run = &mut self.runs[number];
         if !run.fill_buf()?.is_empty() {
-            let head = Head { key: read_part(run)?, run: Reverse(number), pin: read_part(run)? };
+            let head = Head { key: read_part(run)?, run: number, pin: read_part(run)? };
             self.heads.push(Reverse(head));
         }
         Ok(())
@@ -263,16 +278,18 @@ impl Iterator for Merged {
     type Item = io::Result<Row>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let Reverse(Head { key, run: Reverse(number), pin }) = self.heads.pop()?;
-            if let Err(error) = self.take_up(number) {
+        let mut row: Option<Row> = None;
+        while self.heads.peek().is_some_and(|next| row.as_ref().is_none_or(|row| row.0 == next.0.key)) {
+            let Reverse(Head { key, run, pin }) = self.heads.pop()?;
+            if let Err(error) = self.take_up(run) {
                 return Some(Err(error));
             }
-            if key != self.last {
-                self.last.clone_from(&key);
-                return Some(Ok((key, pin)));
-            }
+            row = Some(match row {
+                Some((_, earlier)) => (key, combined(&earlier, pin)),
+                None => (key, pin),
+            });
         }
+        row.map(Ok)
     }
 }
 
@@ -324,6 +341,25 @@ mod tests {
         assert_eq!(found[&cid(3)], "last");
         assert_eq!(found[&cid(39)], "late");
         assert!(found[&cid(4)].starts_with("4 n"));
+    }
+
+    #[test]
+    fn several_lines_for_a_cid_keep_the_last_request_of_each_owner() {
+        let line = |owner: &str, name| {
+            let request = format!(r#","requests":[{{"owner":"user:{owner}","pin":{}}}]}}"#, json(0, name));
+            json(0, name).replace('}', &request)
+        };
+        // With 20, there are two runs.
+        for others in [0, 20] {
+            let others = (1..=others).map(|number| json(number, &"n".repeat(1 << 20))).collect();
+            let input = [line("ann", "hers"), line("bob", "old"), others, line("bob", "his")].concat();
+
+            let rows = Checked::read(&mut input.as_bytes(), &Overrides::default()).and_then(Checked::into_rows);
+
+            let stored = rows.expect("read").map(|row| row.expect("a row")).filter(|row| row.0 == cid(0));
+            let requests = stored.flat_map(|row| Requests::from_proto(&row.1, None).expect("requests").by_owner);
+            assert_eq!(Vec::from_iter(requests.map(|(_, pin)| pin.options.name)), ["hers", "his"]);
+        }
     }
 
     #[test]
