@@ -73,7 +73,7 @@ fn proc_an_import_leaves_the_pins_that_a_client_makes_meanwhile() {
     // The warnings about these fill the pipe, so the import waits between its lookups and its list.
     add(&new, &expiring, "--expire-in=1h");
     let url = format!("http://127.0.0.1:{}", pinsvc::port(homes[0].path()));
-    let args = ["--host", &new.api, "pin", "import", "--no-wait", "--service", &url];
+    let args = ["--host", &new.api, "pin", "import", "--no-wait", "--expire-in=9h", "--service", &url];
     let mut import =
         ctl().env("PINNING_SERVICE_TOKEN", "any").args(args).stderr(Stdio::piped()).spawn().expect("started");
     import.stderr.as_mut().expect("a pipe").read_exact(&mut [0; 10_000]).expect("warnings");

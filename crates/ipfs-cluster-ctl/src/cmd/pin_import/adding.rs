@@ -81,8 +81,9 @@ impl<'a> Import<'a> {
         if existing.kind == PinType::Data && existing.options.mode == PinMode::Direct {
             return self.lose(&pin, "the cluster pins only its root block (`pin add` pins all of it)".into());
         }
-        if !existing.options.expire_at.is_zero() && self.options.expire_at.is_zero() {
-            meter.warn(&format!("{}: the cluster's pin expires at {}", pin.cid, existing.options.expire_at));
+        let [end, asked] = [&existing.options, &self.options].map(|options| options.expire_at);
+        if !end.is_zero() && (asked.is_zero() || end < asked) {
+            meter.warn(&format!("{}: the cluster's pin expires at {end}", pin.cid));
         }
         self.existing += 1;
         self.pinned.push(pin.cid);
