@@ -23,7 +23,7 @@ pub(super) struct Import<'a> {
     pub(super) pinned: Vec<Cid>,
     pub(super) lost: Vec<Lost>,
     added: u64,
-    existing: u64,
+    pub(super) existing: u64,
     /// Further requests for a CID.
     repeated: u64,
 }

@@ -12,6 +12,7 @@ use crate::failure::{Doing, Failure};
 use crate::format::human;
 use adding::Import;
 use cluster_client::pinning_service::{Listing, ServiceError};
+use cluster_client::{Client, ClientError};
 use report::Meter;
 use std::path::Path;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub(super) async fn run(context: &Context, mut args: PinImport) -> Result<(), Fa
     args.options.set_replication(args.replication);
     let mut import = Import::new(&context.client, options::options(&args.options, BadAllocations::Refuse)?);
 
+    let behind = catch_up(&context.client).await.err();
     let copied = copy(&mut listing, &mut import).await;
     let (mut lost, pinned) = (std::mem::take(&mut import.lost), std::mem::take(&mut import.pinned));
     if copied.is_ok() || !pinned.is_empty() {
@@ -40,7 +42,20 @@ pub(super) async fn run(context: &Context, mut args: PinImport) -> Result<(), Fa
     }
     copied?;
     check_complete(&listing)?;
+    if let Some(error) = behind.filter(|_| import.existing > 0) {
+        return Err(Failure::local("checking that the cluster still has its existing pins", error));
+    }
     if lost.is_empty() { Ok(()) } else { Err(Failure::Shown(1)) }
+}
+
+/// A peer that is cut off shows pins that the cluster has removed. The import writes nothing for these, so no leader refuses it.
+async fn catch_up(client: &Client) -> Result<(), ClientError> {
+    let search = [("current", "true"), ("limit", "1")].map(|(key, value)| (key.into(), value.into()));
+    match client.search(&search).await {
+        // An earlier version cannot search.
+        Ok(_) | Err(ClientError::Local(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 async fn copy(listing: &mut Listing, import: &mut Import<'_>) -> Result<(), Failure> {

@@ -133,3 +133,19 @@ fn proc_a_renewal_of_all_pins_fails_for_a_successor_that_it_has_missed() {
     assert!(String::from_utf8_lossy(&ended.stderr).contains("40 pins changed, 1 failed"));
     assert_eq!(ended.status.code(), Some(1));
 }
+
+#[test]
+fn proc_an_import_at_a_peer_without_a_leader_does_not_confirm_the_pins_that_it_shows() {
+    let [member, mut other] = cluster("raft");
+    let [service] = cluster("crdt");
+    let cid = [&member, &service].map(|at| at.upload("", "name=photo", b"photo"));
+    assert_eq!(cid[0], cid[1]);
+    let url = format!("http://127.0.0.1:{}", service.service);
+    let import = || member.peer.ctl(&["pin", "import", "--no-wait", "--service", &url]);
+    assert_eq!(import().code, 0);
+
+    other.peer.kill();
+
+    let alone = import();
+    assert!(alone.code == 1 && alone.stderr.contains("still has its existing pins"), "{alone:?}");
+}
