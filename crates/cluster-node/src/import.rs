@@ -13,7 +13,7 @@ use crate::ports::SystemClock;
 use crate::state::{OfflineError, Overrides};
 use cluster_component::ports::Clock;
 use cluster_types::cid::CidError;
-use cluster_types::{Cid, Pin, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType, Requests, StateEntry, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
@@ -175,6 +175,12 @@ fn combined(earlier: &[u8], later: Vec<u8>) -> Vec<u8> {
     if earlier.by_owner.is_empty() {
         return later;
     }
+    // The later form counts: the shards of the earlier one can be gone.
+    let is_whole = both.by_owner.values().all(|request| request.kind == PinType::Data);
+    for root in earlier.by_owner.values_mut().filter(|request| is_whole && request.kind == PinType::Meta) {
+        let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..root.options.clone() };
+        *root = Pin { timestamp: root.timestamp, ..Pin::new(root.cid, options) };
+    }
     both.by_owner.extend(earlier.by_owner);
     earlier.allocations.retain(|peer| !both.allocations.contains(peer));
     both.allocations.extend(earlier.allocations);
@@ -297,7 +303,7 @@ impl Iterator for Merged {
 mod tests {
     use super::reader::{INPUT_BYTES, PIN_BYTES_MAX};
     use super::*;
-    use cluster_types::{Pin, PinMode, PinOptions, Timestamp};
+    use cluster_types::Owner;
     use proptest::prelude::*;
 
     fn rows(input: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<(Cid, Pin)>, OfflineError> {
@@ -360,6 +366,18 @@ mod tests {
             let requests = stored.flat_map(|row| Requests::from_proto(&row.1, None).expect("requests").by_owner);
             assert_eq!(Vec::from_iter(requests.map(|(_, pin)| pin.options.name)), ["hers", "his"]);
         }
+    }
+
+    #[test]
+    fn a_later_line_decides_the_form_and_an_earlier_root_keeps_its_life() {
+        let lasting = Pin::new(cid(0), PinOptions::default());
+        let root = Pin { kind: PinType::Meta, max_depth: 0, reference: Some(cid(1)), ..lasting.clone() };
+        let upload = Pin::new(cid(0), PinOptions { expire_at: Timestamp::from_unix(9, 0), ..PinOptions::default() });
+        let upload = Requests { by_owner: [(Owner::from_text("user:ann"), upload)].into(), allocations: Vec::new() };
+
+        let both = combined(&root.to_proto(), upload.to_proto().expect("a request"));
+
+        assert_eq!(Pin::from_proto(&both, None).expect("a pin").to_proto(), lasting.to_proto());
     }
 
     #[test]
