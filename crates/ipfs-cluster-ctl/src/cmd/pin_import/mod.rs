@@ -28,11 +28,12 @@ pub(super) async fn run(context: &Context, mut args: PinImport) -> Result<(), Fa
 
     let behind = catch_up(&context.client).await.err();
     let copied = copy(&mut listing, &mut import).await;
+    let behind = behind.filter(|_| import.existing > 0);
     let (mut lost, pinned) = (std::mem::take(&mut import.lost), std::mem::take(&mut import.pinned));
     if copied.is_ok() || !pinned.is_empty() {
         eprintln!("{}", import.summary());
     }
-    let (is_waiting, all) = (copied.is_ok() && !args.no_wait, (pinned.len() + lost.len()) as u64);
+    let (is_waiting, all) = (copied.is_ok() && behind.is_none() && !args.no_wait, (pinned.len() + lost.len()) as u64);
     if is_waiting {
         lost.extend(arrival::wait(&context.client, pinned, args.stall_timeout.get()).await);
     }
@@ -42,7 +43,7 @@ pub(super) async fn run(context: &Context, mut args: PinImport) -> Result<(), Fa
     }
     copied?;
     check_complete(&listing)?;
-    if let Some(error) = behind.filter(|_| import.existing > 0) {
+    if let Some(error) = behind {
         return Err(Failure::local("checking that the cluster still has its existing pins", error));
     }
     if lost.is_empty() { Ok(()) } else { Err(Failure::Shown(1)) }
