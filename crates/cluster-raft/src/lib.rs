@@ -20,6 +20,7 @@ mod founding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod identity;
+mod imports;
 mod judge;
 mod log;
 mod machine;

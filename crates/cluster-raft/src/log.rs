@@ -11,6 +11,7 @@
 
 use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
+use crate::imports::Import;
 use crate::trimming::Sizes;
 use crate::types::{
     FormError, LogId, Member, StorageError, TypeConfig, check_form, decode, encode, encode_as, entry_has_edits,
@@ -151,6 +152,15 @@ impl LogStore {
     /// Stores the cluster that has welcomed this peer. That is durable before any entry of its log is.
     pub(crate) fn set_joins(&self, cluster: Option<ClusterId>) -> Result<(), LogError> {
         self.write_meta("joins", &cluster)
+    }
+
+    /// The import with which the log begins. Earlier versions have not recorded theirs.
+    pub(crate) fn import(&self) -> Result<Option<Import>, LogError> {
+        self.meta("import")
+    }
+
+    pub(crate) fn set_import(&self, import: Import) -> Result<(), LogError> {
+        self.write_meta("import", &import)
     }
 
     /// Whether this peer began without data, and has not had all committed entries since.

@@ -1,6 +1,7 @@
 //! Works on the pinset of a peer that is not running: completes, imports, removes it, and writes backups.
 
 use crate::identity::ClusterId;
+use crate::imports::{IMPORT_INDEX, Import};
 use crate::log::{self, LogStore};
 use crate::machine::{Machine, Mark};
 use crate::types::{LogId, Member, Membership};
@@ -194,8 +195,8 @@ impl Pinset {
 const TERMS_AHEAD: u64 = 1 << 20;
 
 /// Replaces all data of this peer by these pins. They become the pinset of a cluster with these members and an empty
-/// log. Members that import the same pins, with the same members, agree with each other. Returns the number of pins. If
-/// this is interrupted, the peer refuses what is left until this or [`clean`] is done again.
+/// log. The cluster begins once a majority of them has imported the same pins, with the same members. Returns the number of
+/// pins. If this is interrupted, the peer refuses what is left until this or [`clean`] is done again.
 ///
 /// If there is only one member, former ones may restart that were believed lost. They would be elected by the members
 /// that join from now on, because their logs are longer, and pins would get lost. So the new log begins at a term that
@@ -212,22 +213,26 @@ pub fn import(
     let log = LogStore::new(Arc::clone(store));
     // Unreadable data is being replaced anyway.
     let term = if members.len() == 1 { log.last_term().unwrap_or(0) + TERMS_AHEAD } else { 1 };
+    let former = || Pinset::with_whole_log(store, state).ok()?.cluster.id.or_else(|| log.import().ok()??.replaces);
+    let mut import = Import::new(members, if members.len() == 1 { None } else { former() });
     log::start_over(&**store)?;
     // The leader of this entry is nobody, so that it is the same at every member that imports the pins.
-    let id = LogId::new(CommittedLeaderId::new(term, Member::default()), 1);
+    let id = LogId::new(CommittedLeaderId::new(term, Member::default()), IMPORT_INDEX);
     let voters: BTreeSet<Member> = members.iter().copied().map(Member::new).collect();
     let membership = Membership::new(Some(id), openraft::Membership::new(vec![voters], None));
     let mut mark = Mark { applied: Some(id), membership, ..Mark::default() };
     let entries = pins.map(|entry| entry.map(Into::into));
-    state.replace_entries(
-        &mut entries.inspect(|entry| mark.has_edits |= !matches!(entry, Ok(StateEntry::Pin(_)))),
-        None,
-    )?;
+    let mut entries = entries.inspect(|entry| {
+        mark.has_edits |= !matches!(entry, Ok(StateEntry::Pin(_)));
+        entry.iter().for_each(|entry| import.add(entry));
+    });
+    state.replace_entries(&mut entries, None)?;
     state.apply(&[], mark.encode().map_err(damaged)?)?;
     let (changes, _) = broadcast::channel(1);
     let machine = Machine::open(store, Arc::clone(state), changes).map_err(damaged)?;
     machine.snapshot().map_err(damaged)?;
     log.begin_behind(id).map_err(damaged)?;
+    log.set_import(import).map_err(damaged)?;
     log::started_over(&**store)?;
     Ok(state.len()?)
 }

@@ -2,6 +2,7 @@
 //! travel in a single row of the RPC table.
 
 use crate::identity::ClusterId;
+use crate::imports::Imported;
 use crate::machine::snapshot_has_edits;
 use crate::runtime::in_time;
 use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode_as, entry_has_edits, has_edits};
@@ -187,6 +188,9 @@ pub(crate) struct Hello {
     /// Whether it can read and apply format 2.
     #[serde(default)]
     pub(crate) reads_edits: bool,
+    /// The import with which its log begins.
+    #[serde(default)]
+    pub(crate) imported: Imported,
 }
 
 /// Why a member could not be asked.

@@ -4,6 +4,7 @@ use super::asking::{change_members, read_index_here};
 use super::{RaftConsensus, Running};
 use crate::founding;
 use crate::identity::ClusterId;
+use crate::imports::Imported;
 use crate::judge::Proposed;
 use crate::members::MemberChange;
 use crate::proposer::{Order, leader};
@@ -180,6 +181,9 @@ impl RaftConsensus {
         if self.waits.load(Ordering::SeqCst) {
             return Some("this peer has no raft state and is waiting to be added".into());
         }
+        if self.compares_import.load(Ordering::SeqCst) {
+            return Some("this peer has imported a pinset, and waits for a majority that has imported the same".into());
+        }
         let contradicts = || match message {
             Message::Append { prev_log_id, entries, .. } => {
                 let ids = prev_log_id.iter().chain(entries.iter().map(|entry| &entry.log_id));
@@ -265,6 +269,7 @@ fn hello(running: &Running) -> Hello {
         cluster: running.machine.cluster(),
         reads_welcome_to: true,
         reads_edits: running.machine.reads_edits(),
+        imported: Imported::of(running.import),
     }
 }
 

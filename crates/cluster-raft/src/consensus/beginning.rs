@@ -1,16 +1,17 @@
-//! How a peer without data gets into a cluster: `founding` decides what to do; this module asks the other members and
-//! carries the decision out.
+//! How a peer without a log gets into a cluster: `founding` and `imports` decide what to do; this module asks the other
+//! members and carries the decision out.
 
 use super::{RaftConsensus, Running, UPKEEP};
 use crate::founding::{self, Plan, Said, plan};
 use crate::identity::{ClusterId, naming_group};
+use crate::imports::Import;
 use crate::judge::Proposed;
 use crate::log::LogError;
 use crate::members::MemberChange;
 use crate::proposer::Order;
 use crate::runtime::sleep;
 use crate::types::{Engine, Member};
-use crate::wire::{Answer, Message, ask};
+use crate::wire::{Answer, Hello, Message, ask};
 use cluster_component::component::Consensus;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_types::PeerId;
@@ -81,6 +82,24 @@ impl RaftConsensus {
         }
     }
 
+    /// Lets this peer take part in its cluster as soon as a majority has made the same import.
+    pub(super) async fn compare_import(self: Arc<Self>, import: Import, others: Vec<Member>) {
+        let Ok(running) = self.running() else { return };
+        loop {
+            let answers = self.hellos(&others).await.into_iter().map(|(member, hello)| (member, hello.ok()));
+            let answers = Vec::from_iter(answers);
+            if import.is_confirmed(&answers) {
+                break;
+            }
+            // The reason outlasts the members that exit because of it.
+            import.conflict(&answers).into_iter().for_each(|conflict| self.note_not_founded(conflict));
+            sleep(ASK_AGAIN).await;
+        }
+        self.not_founded.lock().take();
+        self.compares_import.store(false, Ordering::SeqCst);
+        running.engine.runtime_config().elect(true);
+    }
+
     fn listen(&self, running: &Running, cluster: Option<ClusterId>) {
         match self.open_to(running, cluster) {
             Ok(()) => tracing::warn!(
@@ -124,15 +143,22 @@ impl RaftConsensus {
 
     /// Asks these members who they are, all at the same time.
     pub(super) async fn ask_all(&self, others: &[Member]) -> Vec<(Member, Said)> {
-        let within = self.config.network_timeout.get().min(HELLO_MAX);
         let cluster = self.running().ok().and_then(|running| running.machine.cluster());
+        let said =
+            |hello: Result<Hello, String>| hello.map_or_else(Said::Nothing, |it| Said::of(self.me(), cluster, &it));
+        self.hellos(others).await.into_iter().map(|(member, hello)| (member, said(hello))).collect()
+    }
+
+    /// The answer of each member, or why there is none.
+    async fn hellos(&self, others: &[Member]) -> Vec<(Member, Result<Hello, String>)> {
+        let within = self.config.network_timeout.get().min(HELLO_MAX);
         let asked = others.iter().map(|other| async move {
-            let said = match ask(&*self.parts.courier, *other, &Message::Hello, within).await {
-                Ok(Answer::Hello(hello)) => Said::of(self.me(), cluster, &hello),
-                Ok(_) => Said::Nothing("it sent an unexpected response".into()),
-                Err(error) => Said::Nothing(error.to_string()),
+            let hello = match ask(&*self.parts.courier, *other, &Message::Hello, within).await {
+                Ok(Answer::Hello(hello)) => Ok(hello),
+                Ok(_) => Err("it sent an unexpected response".into()),
+                Err(error) => Err(error.to_string()),
             };
-            (*other, said)
+            (*other, hello)
         });
         futures::future::join_all(asked).await
     }

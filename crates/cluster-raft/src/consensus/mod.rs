@@ -11,6 +11,7 @@ use self::answering::{Foreign, Receiving};
 use crate::config::RaftConfig;
 use crate::founding::{self, Said};
 use crate::identity::{ClusterId, LoggedPeers};
+use crate::imports::Import;
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::{ChangeOfMembers, MemberChange};
@@ -87,6 +88,9 @@ pub struct RaftConsensus {
     waits: AtomicBool,
     /// See [`LogStore::replays`]. It can have been the only member at that point of the log, so it is no candidate.
     replays: AtomicBool,
+    /// Whether this peer has only an import, and waits until a majority has made the same. It refuses Raft messages, and is
+    /// no candidate.
+    compares_import: AtomicBool,
     /// The cluster that has welcomed this peer. It counts until the pinset has an identity.
     joins: Mutex<Option<ClusterId>>,
     /// Why this peer is not in a cluster yet, if it is to found one with other members.
@@ -112,6 +116,7 @@ struct Running {
     changes_of_members: mpsc::Sender<ChangeOfMembers>,
     /// The last entry that the log had when this peer was started.
     restored: Option<LogId>,
+    import: Option<Import>,
 }
 
 impl Running {
@@ -157,6 +162,7 @@ impl RaftConsensus {
             leaves: AtomicBool::new(false),
             waits: AtomicBool::new(false),
             replays: AtomicBool::new(false),
+            compares_import: AtomicBool::new(false),
             joins: Mutex::default(),
             not_founded: Mutex::default(),
             foreign: Mutex::default(),
@@ -210,8 +216,11 @@ impl RaftConsensus {
 
     /// Asks the other members who they are.
     async fn ask_members(&self, running: &Running) -> Vec<(Member, Said)> {
-        let others: Vec<Member> = members(running).into_iter().filter(|member| *member != self.me()).collect();
-        self.ask_all(&others).await
+        self.ask_all(&self.others(members(running))).await
+    }
+
+    fn others(&self, members: impl IntoIterator<Item = Member>) -> Vec<Member> {
+        members.into_iter().filter(|member| *member != self.me()).collect()
     }
 
     /// Returns as soon as a peer that was a member at its start learns that it was removed. Without this check

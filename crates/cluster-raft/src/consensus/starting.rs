@@ -2,6 +2,7 @@
 
 use super::beginning::found;
 use super::{RaftConsensus, Running, UPKEEP};
+use crate::imports::IMPORT_INDEX;
 use crate::log::LogStore;
 use crate::machine::{Machine, SharedMachine};
 use crate::members::{CHANGES_OF_MEMBERS_MAX, Members, make_changes};
@@ -38,10 +39,15 @@ impl RaftConsensus {
         }
         let replays = log.replays().map_err(|e| damaged(&e))?;
         self.replays.store(replays, Ordering::SeqCst);
+        let import = log.import().map_err(|e| damaged(&e))?;
+        let importers = self.others(machine.mark().membership.voter_ids());
+        let unconfirmed =
+            import.filter(|_| restored.is_some_and(|id| id.index == IMPORT_INDEX) && !importers.is_empty());
+        self.compares_import.store(unconfirmed.is_some(), Ordering::SeqCst);
         let shared = SharedMachine::new(Arc::clone(&machine), Arc::clone(&log.disk));
         let engine = Engine::new(
             self.me(),
-            Arc::new(openraft::Config { enable_elect: !replays, ..self.config.engine() }),
+            Arc::new(openraft::Config { enable_elect: !replays && unconfirmed.is_none(), ..self.config.engine() }),
             Network {
                 courier: Arc::clone(&courier),
                 machine: Arc::clone(&machine),
@@ -107,12 +113,14 @@ impl RaftConsensus {
         let write = |line: fmt::Arguments<'_>| tracing::info!("{line}");
         let logged = log_changes(Arc::clone(&self.parts.clock), self.changes.subscribe(), words, write);
         spawn("raft-log", logged);
-        let running = Running { runtime, engine, log, machine, orders, changes_of_members, restored };
+        let running = Running { runtime, engine, log, machine, orders, changes_of_members, restored, import };
         *self.running.lock() = Some(running);
         spawn("raft-put-out", Arc::clone(&self).notify_if_removed());
         spawn("raft-format", Arc::clone(&self).switch_format());
         spawn("raft-identity", Arc::clone(&self).give_identity());
-        if !founded && founds {
+        if let Some(import) = unconfirmed {
+            spawn("raft-founding", self.compare_import(import, importers));
+        } else if !founded && founds {
             spawn("raft-founding", self.found_with(others.into_iter().collect()));
         } else if !founded {
             let members = self.parts.join.iter().copied().map(Member::new).collect();

@@ -113,6 +113,69 @@ async fn members_that_import_the_same_pinset_form_one_cluster() {
     }
 }
 
+fn import_for_all(world: &World, at: usize, numbers: impl Iterator<Item = u64>) {
+    let store: Arc<dyn Datastore> = world.peers[at].store.clone();
+    let members = world.peers.iter().map(|peer| peer.id).collect();
+    let mut pins = numbers.map(|number| Ok::<_, StateError>(pin(number, "imported")));
+    offline::import(&store, &state_of(&store, Kind::Disk), &members, &mut pins).expect("imported");
+}
+
+async fn assert_refused_for_its_import(world: &World, at: usize, pins: u64) {
+    let refusal = world.at(at).ready().await.expect_err("it is in no cluster").to_string();
+    assert!(refusal.contains("did not import the same pins"), "{refusal}");
+    assert_eq!(world.at(at).state().len(), Ok(pins));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_imported_other_pins_stays_out_of_the_cluster_and_keeps_them() {
+    let mut world = World::new(67, 3, Kind::Disk);
+    import_for_all(&world, 0, 0..40);
+    import_for_all(&world, 1, (0..40).rev());
+    import_for_all(&world, 2, 0..41);
+
+    world.start_all().await;
+
+    world.at(0).ready().await.expect("ready: the order of the pins does not matter");
+    world.at(0).log_unpin(&cid(3)).await.expect("unpinned");
+    assert_refused_for_its_import(&world, 2, 41).await;
+    world.stop_all().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_at_one_member_is_not_undone_by_the_cluster_that_began_with_the_same_pins() {
+    let mut world = World::new(68, 3, Kind::Disk);
+    (0..3).for_each(|at| import_for_all(&world, at, 0..40));
+    world.start_all().await;
+    world.at(2).ready().await.expect("ready");
+    world.at(2).log_unpin(&cid(3)).await.expect("unpinned");
+    world.stop(2).await;
+
+    (0..2).for_each(|_| import_for_all(&world, 2, 0..40));
+    world.start(2).await.expect("started");
+
+    assert_refused_for_its_import(&world, 2, 40).await;
+    world.stop_all().await;
+    (0..2).for_each(|at| import_for_all(&world, at, 0..40));
+    world.start_all().await;
+    for at in 0..3 {
+        world.at(at).ready().await.expect("ready");
+        assert_eq!(world.at(at).state().len(), Ok(40), "peer {at}");
+    }
+    world.stop_all().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_partner_of_a_member_that_has_imported_copies_its_pins() {
+    let mut world = World::new(69, 2, Kind::Disk);
+    import_for_all(&world, 0, 0..40);
+
+    world.start_all().await;
+
+    world.at(1).ready().await.expect("ready");
+    assert_eq!(world.at(1).state().len(), Ok(40));
+    world.stop_all().await;
+}
+
 /// This is how a cluster moves from the reference to this program. The configurations that come with it list all
 /// members.
 #[tokio::test(start_paused = true)]
@@ -140,12 +203,7 @@ async fn a_pinset_imported_alone_is_replicated_to_peers_that_join() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_imports_for_all_members_waits_for_the_others_to_import_too() {
     let mut world = World::new(64, 3, Kind::Disk);
-    let members: BTreeSet<_> = (1..=3).map(peer).collect();
-    let import_at = |world: &World, at: usize| {
-        let store: Arc<dyn Datastore> = world.peers[at].store.clone();
-        offline::import(&store, &state_of(&store, Kind::Disk), &members, &mut pins(0..40)).expect("imported");
-    };
-    import_at(&world, 0);
+    import_for_all(&world, 0, 0..40);
     world.start_all().await;
     let (with, without) = (world.at(0), world.at(1));
     let (with, without) = tokio::join!(with.ready(), without.ready());
@@ -153,7 +211,7 @@ async fn a_peer_that_imports_for_all_members_waits_for_the_others_to_import_too(
     assert!(said[0].contains("no leader was elected") && said[1].contains("has lost its raft state"), "{said:?}");
 
     world.stop(1).await;
-    import_at(&world, 1);
+    import_for_all(&world, 1, 0..40);
     world.start(1).await.expect("restarted");
     for at in 0..3 {
         world.at(at).ready().await.expect("ready: two of three are a majority, and add the third");
