@@ -153,6 +153,11 @@ pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
     KEPT.set(store, Some(&Timestamp::ZERO))
 }
 
+/// Whether the pinset has begun with an import, and no cleanup has followed.
+pub(crate) fn is_imported(store: &dyn Datastore) -> Result<bool, StoreError> {
+    Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero()))
+}
+
 pub(crate) fn note_start(store: &dyn Datastore, now: Timestamp) -> Result<(), StoreError> {
     if KEPT.get(store)?.is_none() { KEPT.set(store, Some(&now)) } else { Ok(()) }
 }

@@ -6,8 +6,10 @@ use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
 use cluster_core::pinset::sharded::{Whole, is_below_root};
+use cluster_types::health::PinsetState;
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::{Cid, PeerId, Pin};
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -100,11 +102,18 @@ impl MainCluster {
         Ok((pins, reports.concat()))
     }
 
-    /// A check of all pins says nothing about those that the pinset has lost.
+    /// Each member checks the pins of its own pinset. That says nothing about those that it has lost, or never got.
     async fn pinset_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
-        let is_removed = self.health.is_pinset_removed()? && self.roster.present().await?.len() <= 1;
+        let present = self.roster.present().await?;
+        let is_removed = self.health.is_pinset_removed()? && present.len() <= 1;
         let error = "the pinset can lack pins: it was removed by `state cleanup`";
-        Ok(Vec::from_iter(is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()))))
+        let removed = is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()));
+        let compare = async |peer| {
+            let differs = self.health.matters(&peer)? && self.health.compare_pinset(peer).await == PinsetState::Differs;
+            let error = || format!("not all pins were checked, because {}", self.health.difference(&peer));
+            Ok::<_, ClusterError>(differs.then(|| self.own_report(None, CheckResult::Failed, error())))
+        };
+        Ok(try_join_all(present.into_iter().map(compare)).await?.into_iter().chain([removed]).flatten().collect())
     }
 
     async fn audit_reports(&self) -> Vec<CopyCheck> {

@@ -4,7 +4,9 @@ use super::Health;
 use super::copies::Copies;
 use crate::cluster::REMOVED;
 use crate::former;
+use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, Reach};
 use cluster_core::allocate::plan::is_crowded;
 use cluster_types::PeerId;
@@ -48,14 +50,7 @@ impl Health {
                 add(ProblemKind::NoEvidence, format!("cannot compare the pinset with that of {name}: see its log"));
             }
             if member.pinset == PinsetState::Differs {
-                let advice = match self.roster.is_voter(&peer) {
-                    true => "it may not trust the peers that make changes: see consensus.crdt.trusted_peers",
-                    false => {
-                        "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored, or else \
-                         check its consensus.crdt.trusted_peers"
-                    }
-                };
-                add(ProblemKind::PinsetDiffers, format!("{name} has a different pinset than this peer: {advice}"));
+                add(ProblemKind::PinsetDiffers, self.difference(&peer));
             }
         }
         for group in facts.sharing().into_iter().filter(|group| group.iter().any(|peer| self.roster.is_voter(peer))) {
@@ -67,9 +62,29 @@ impl Health {
         Ok(problems)
     }
 
+    /// Says what to do about a peer that has a different pinset.
+    pub(crate) fn difference(&self, peer: &PeerId) -> String {
+        let advice = match self.consensus.leadership() {
+            Leadership::EveryPeer if self.roster.is_voter(peer) => {
+                "it may not trust the peers that make changes: see consensus.crdt.trusted_peers"
+            }
+            Leadership::EveryPeer => {
+                "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored, or else check its \
+                 consensus.crdt.trusted_peers"
+            }
+            _ => {
+                "the members can have imported different files: see \"Members have different pinsets\" in \
+                 docs/operations/recovery.md"
+            }
+        };
+        format!("{} has a different pinset than this peer: {advice}", self.title(peer))
+    }
+
     /// Whether this peer has no pins since a cleanup.
     pub(crate) fn is_pinset_removed(&self) -> Result<bool, ClusterError> {
-        Ok(self.state.is_empty()? && former::since(&*self.store)?.is_some())
+        blocking(|| {
+            Ok(self.state.is_empty()? && former::since(&*self.store)?.is_some() && !former::is_imported(&*self.store)?)
+        })
     }
 
     pub(super) fn pin_problems(&self, copies: &Copies, facts: &Facts) -> Result<Vec<Problem>, ClusterError> {

@@ -2,9 +2,11 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, name_of, setup};
-use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, PinsetChange, Reports as _, State as _};
 use cluster_component::ports::sleep;
+use cluster_peer::state::dsstate::DsState;
 use cluster_testkit::disk::DiskFault;
+use cluster_types::integrity::CheckResult;
 use cluster_types::problem::ProblemKind;
 use cluster_types::{Condition, DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
@@ -208,6 +210,44 @@ fn a_member_that_ignores_this_peer_differs_also_while_it_takes_changes_of_its_ow
     cluster.run(2);
 
     assert!(kinds(&cluster).contains(&ProblemKind::PinsetDiffers));
+}
+
+#[test]
+fn a_check_of_all_pins_fails_while_a_member_has_another_pinset() {
+    let mut cluster = Cluster::of(2, &Setup { raft: Some(super::raft::founded_by(2)), ..setup(1, 1) });
+    let failures = |cluster: &Cluster| {
+        let reports = cluster.ask(0, |c| c.verify(None).try_concat()).expect("reports");
+        Vec::from_iter(reports.into_iter().filter(|it| it.result == CheckResult::Failed).map(|it| it.error))
+    };
+    cluster.pin_at(0, 1, cluster.id(1));
+    cluster.run(5);
+    assert_eq!(failures(&cluster), [""; 0]);
+
+    cluster.change(1, Peer::stop);
+    let state = DsState::open(Arc::clone(&cluster.peers[1].store) as _).expect("a pinset");
+    state.apply(&[PinsetChange::Unpinned(cid(1))], state.mark().expect("read").expect("a mark")).expect("written");
+    cluster.change(1, Peer::start);
+    cluster.run(40);
+
+    let failures = failures(&cluster);
+    assert!(matches!(&failures[..], [error] if error.contains("can have imported different files")), "{failures:?}");
+}
+
+#[test]
+fn an_imported_pinset_whose_pins_were_all_removed_is_no_problem() {
+    let mut cluster = Cluster::of(1, &setup(-1, -1));
+    cluster.pin(0, 1);
+    cluster.run(5);
+    let export = cluster.peers[0].export();
+    cluster.change(0, Peer::stop);
+    cluster.change(0, |peer, ground| peer.import(&export, &export, ground));
+    cluster.change(0, Peer::start);
+    cluster.run(20);
+
+    cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+    cluster.run(5);
+
+    assert_eq!(kinds(&cluster), []);
 }
 
 #[test]
