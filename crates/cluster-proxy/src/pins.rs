@@ -167,7 +167,7 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
 
 async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {
     let old = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
-    let new = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
+    let new = proxy.rpc.call::<Cluster::ResolveToPin>(Target::Local, to).await?;
     // If a pin is updated to itself, it must not be removed.
     let unpins = request.flag("unpin", true) && new != old;
     let is_like_kubo = proxy.is_like_kubo;

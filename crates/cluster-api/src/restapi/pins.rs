@@ -299,7 +299,7 @@ pub(super) async fn pin_path(
     let options = options(api, request)?;
     let pinned = match Source::read(&options, body).await? {
         Some(source) => {
-            let cid = api.rpc.call::<IPFSConnector::Resolve>(Target::Local, path.to_owned()).await;
+            let cid = api.rpc.call::<Cluster::ResolveToPin>(Target::Local, path.to_owned()).await;
             source.update(&api.rpc, Pin::new(cid.map_err(|error| answer::failure(&error))?, options)).await
         }
         None => api.rpc.call::<Cluster::PinPath>(Target::Local, (path.to_owned(), options)).await,

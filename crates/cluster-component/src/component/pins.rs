@@ -30,6 +30,10 @@ pub trait Pins: Send + Sync + 'static {
     /// Resolves a path, and pins the CID that it resolves to.
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError>;
 
+    /// Resolves a path whose CID the caller is about to pin. The unpin of the path then means that pin, also if the path
+    /// was a followed name.
+    async fn resolve_to_pin(&self, path: &str) -> Result<Cid, ClusterError>;
+
     /// Changes some options of a pin, and returns it.
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError>;
 
@@ -54,7 +58,7 @@ pub trait Pins: Send + Sync + 'static {
     /// As [`unpin`](Self::unpin), and fails if the pin is recursive.
     async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError>;
 
-    /// As [`unpin`](Self::unpin), and fails unless the pin still has these traits.
+    /// As [`unpin`](Self::unpin), and fails unless the pin still has the expected name, metadata or times.
     async fn unpin_found(&self, cid: Cid, expected: Traits) -> Result<Pin, ClusterError>;
 
     /// Removes the requests of the owners that are chosen.

@@ -46,6 +46,10 @@ impl Pins for MainCluster {
         self.resolve_and_pin(path, options).await
     }
 
+    async fn resolve_to_pin(&self, path: &str) -> Result<Cid, ClusterError> {
+        self.resolve_plainly(path).await
+    }
+
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
         self.log_change(cid, &change, None, |_| Ok(())).await
     }

@@ -59,3 +59,33 @@ fn proc_a_followed_name_keeps_its_last_complete_versions() {
     assert_eq!(node.peer.ctl(&["pin", "rm", "--wait", &path]).code, 0);
     pins_are(&node, &[&users]);
 }
+
+#[test]
+fn proc_every_plain_pin_of_a_name_that_was_followed_ends_with_the_unpin_of_that_name() {
+    let node = Node::start(|_| {});
+    let [source, target] = ["source", "target"].map(|data| node.put(data));
+    let succeeds = |args: &[&str]| {
+        let run = node.peer.ctl(args);
+        assert_eq!(run.code, 0, "{args:?}: {run:?}");
+    };
+    succeeds(&["pin", "add", "--name", "site", &source]);
+    let list = tempfile::NamedTempFile::new().unwrap();
+    for way in ["cid", "name", "list", "proxy"] {
+        node.ok(&format!("key/gen?arg={way}"));
+        let name = node.json(&format!("name/publish?arg={target}&key={way}&allow-offline"));
+        let path = &format!("/ipns/{}", name["Name"].as_str().expect("a name"));
+        succeeds(&["pin", "add", "--follow", "--no-status", path]);
+        succeeds(&["pin", "rm", "--wait", path]);
+        std::fs::write(&list, path).unwrap();
+
+        match way {
+            "cid" => succeeds(&["pin", "update", "--no-status", "--name", "new", &source, path]),
+            "name" => succeeds(&["pin", "update", "--no-status", "--name", "new", "site", path]),
+            "list" => succeeds(&["pin", "add", "--file", list.path().to_str().unwrap()]),
+            _ => drop(node.ok(&format!("pin/update?arg={source}&arg={path}&unpin=false"))),
+        }
+
+        succeeds(&["pin", "rm", "--wait", path]);
+        assert!(!node.peer.ctl(&["pin", "ls"]).stdout.contains(&target), "{way}");
+    }
+}

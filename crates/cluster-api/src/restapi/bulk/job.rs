@@ -88,7 +88,12 @@ impl Job {
                 "the name can have changed since it was pinned: list the CID, or use `pin rm` with the name".into()
             );
         }
-        let resolving = self.rpc.call::<IPFSConnector::Resolve>(Target::Local, path);
+        let resolving = async {
+            match self.action {
+                Action::Pin => self.rpc.call::<Cluster::ResolveToPin>(Target::Local, path).await,
+                Action::Unpin | Action::DryRun => self.rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await,
+            }
+        };
         let late = |_| format!("the path was not resolved within {} s: list its CID", RESOLVE_MAX.as_secs());
         tokio::time::timeout(RESOLVE_MAX, resolving).await.map_err(late)?.map_err(|error| error.message)
     }

@@ -18,7 +18,7 @@ use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Owner, Pin, PinOptions, Purpose, Requests};
+use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests};
 use name::Name;
 
 /// What becomes of a name that loses its last version.
@@ -33,18 +33,27 @@ pub(super) enum IfLast {
 impl MainCluster {
     pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
         self.pin_log.refuse_if_follower()?;
-        let pin = Pin::new(self.parts.connector.resolve(path).await?, options);
-        let Some(path) = followed_path(path) else { return self.log_pin(pin).await };
-        let Some(asked) = Followed::of(&pin.options, &path) else {
-            self.pin_log.log_records(self.read_name(&path)?.following.pin_plainly()).await?;
-            return self.log_pin(pin).await;
+        let Some((asked, name)) = followed_path(path).and_then(|name| Some((Followed::of(&options, &name)?, name)))
+        else {
+            return self.log_pin(Pin::new(self.resolve_plainly(path).await?, options)).await;
         };
+        let pin = Pin::new(self.parts.connector.resolve(path).await?, options);
+        let path = name;
         self.parts.consensus.wait_for_sync().await?;
         self.pass_barrier().await;
         self.followed.complete().await?;
         let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
         let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;
         self.as_logged(&Owner::followed(&path), self.noted(logged)).await
+    }
+
+    /// Resolves a path that is about to be pinned without being followed.
+    pub(super) async fn resolve_plainly(&self, path: &str) -> Result<Cid, ClusterError> {
+        let cid = self.parts.connector.resolve(path).await?;
+        if let Some(path) = followed_path(path) {
+            self.pin_log.log_records(self.read_name(&path)?.following.pin_plainly()).await?;
+        }
+        Ok(cid)
     }
 
     /// Makes a pin the latest version, and gives its terms and its labels to the name. The earlier versions get the terms, and
