@@ -4,9 +4,12 @@ use crate::calls::escape;
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
 use crate::stream::{Values, values_of};
+use cluster_types::health::PinsetState;
 use cluster_types::space::{SizedPin, SpaceReport};
 use cluster_types::{GlobalPinInfo, Pin};
 use futures::TryStreamExt;
+use http::Response;
+use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
 /// The results of a search.
@@ -25,6 +28,26 @@ impl Client {
     /// See [`ClientError`]. A peer that cannot search is an error, too: it would return all pins.
     pub async fn search(&self, parameters: &[(String, String)]) -> Result<Page<Pin>, ClientError> {
         self.page("/allocations?count=false", parameters).await
+    }
+
+    /// As [`search`](Self::search), among all changes that most members have at this moment.
+    ///
+    /// # Errors
+    /// As there. If the peer can have missed changes, the code is 500 or more, or the error is [`ClientError::Unsupported`].
+    pub async fn search_current(&self, parameters: &[(String, String)]) -> Result<Page<Pin>, ClientError> {
+        let response = self.ask_for_page("/allocations?count=false&current=true", parameters).await?;
+        if response.headers().contains_key("x-current") {
+            return page_of(response).await;
+        }
+        drop(response);
+        // An earlier version cannot wait for changes, but it can compare its pinset with those of the others.
+        let members = self.cluster_health().await.map(|health| health.peers).unwrap_or_default();
+        if 2 * members.iter().filter(|member| member.pinset == PinsetState::Same).count() <= members.len() {
+            let text = "the peer runs an earlier version, and has not shown that most members have its pinset: repeat the \
+                        command at an upgraded peer, or when the members are up and the pinset rests";
+            return Err(ClientError::Unsupported(text.into()));
+        }
+        self.search(parameters).await
     }
 
     /// As [`search`](Self::search), with the sizes. A peer of an earlier version knows none.
@@ -80,14 +103,25 @@ impl Client {
         start: &str,
         parameters: &[(String, String)],
     ) -> Result<Page<T>, ClientError> {
+        page_of(self.ask_for_page(start, parameters).await?).await
+    }
+
+    async fn ask_for_page(
+        &self,
+        start: &str,
+        parameters: &[(String, String)],
+    ) -> Result<Response<Incoming>, ClientError> {
         let target = parameters
             .iter()
             .fold(start.to_owned(), |all, (name, value)| format!("{all}&{}={}", escape(name), escape(value)));
-        let response = self.send_whole(&Ask::get(target)).await?;
-        let cursor = response.headers().get("x-next-cursor").and_then(|cursor| cursor.to_str().ok()).map(str::to_owned);
-        let results = values_of(response).await?;
-        let cannot =
-            || ClientError::Local("this peer cannot search: it runs an earlier version, or Go IPFS Cluster".into());
-        Ok(Page { results, next_cursor: Some(cursor.ok_or_else(cannot)?).filter(|cursor| !cursor.is_empty()) })
+        self.send_whole(&Ask::get(target)).await
     }
+}
+
+async fn page_of<T: DeserializeOwned + Send + 'static>(response: Response<Incoming>) -> Result<Page<T>, ClientError> {
+    let cursor = response.headers().get("x-next-cursor").and_then(|cursor| cursor.to_str().ok()).map(str::to_owned);
+    let results = values_of(response).await?;
+    let cannot =
+        || ClientError::Local("this peer cannot search: it runs an earlier version, or Go IPFS Cluster".into());
+    Ok(Page { results, next_cursor: Some(cursor.ok_or_else(cannot)?).filter(|cursor| !cursor.is_empty()) })
 }

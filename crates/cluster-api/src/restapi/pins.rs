@@ -14,6 +14,7 @@ use cluster_component::component::Started;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Jobs, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
+use cluster_types::pin::PinTypeFilter;
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
 use futures::StreamExt;
@@ -32,7 +33,7 @@ const FORMS_MAX: usize = 64;
 const WARNINGS_MAX: usize = 8;
 
 pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
-    let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(FILTER.given(&request.query).unwrap_or_default()) else {
+    let Ok(filter) = PinTypeFilter::parse(FILTER.given(&request.query).unwrap_or_default()) else {
         return bad_request("invalid filter value");
     };
     let (is_export, is_current) = match (REQUESTS.read(&request.query), CURRENT.read(&request.query)) {
@@ -42,6 +43,15 @@ pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
     if is_current && let Err(error) = api.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await {
         return answer::failure(&error);
     }
+    let mut response = list(api, request, filter, is_export).await;
+    if is_current {
+        // Earlier versions ignore the parameter.
+        response.headers_mut().insert("x-current", HeaderValue::from_static("true"));
+    }
+    response
+}
+
+async fn list(api: &RestApi, request: &ApiRequest, filter: PinTypeFilter, is_export: bool) -> Answer {
     if is_export {
         if !filter.is_all() || search::is_asked(&request.query) {
             return bad_request("requests=true lists the whole pinset: remove the other parameters");

@@ -181,9 +181,10 @@ async fn search_current(
     client: &Client,
     parameters: &[(String, String)],
 ) -> Result<(BoxStream<'static, Result<Pin, ClientError>>, Option<String>), Failure> {
-    let current = [parameters, &[("current".into(), "true".into())]].concat();
-    Ok(match client.search(&current).await {
-        Err(ClientError::Api { code: 500.., message }) => (client.search(parameters).await?.results, Some(message)),
+    Ok(match client.search_current(parameters).await {
+        Err(ClientError::Api { code: 500.., message } | ClientError::Unsupported(message)) => {
+            (client.search(parameters).await?.results, Some(message))
+        }
         page => (page?.results, None),
     })
 }

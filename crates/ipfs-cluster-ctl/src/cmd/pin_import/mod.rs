@@ -12,7 +12,6 @@ use crate::failure::{Doing, Failure};
 use crate::format::human;
 use adding::Import;
 use cluster_client::pinning_service::{Listing, ServiceError};
-use cluster_client::{Client, ClientError};
 use report::Meter;
 use std::path::Path;
 use std::time::Duration;
@@ -26,7 +25,9 @@ pub(super) async fn run(context: &Context, mut args: PinImport) -> Result<(), Fa
     args.options.set_replication(args.replication);
     let mut import = Import::new(&context.client, options::options(&args.options, BadAllocations::Refuse)?);
 
-    let behind = catch_up(&context.client).await.err();
+    // A peer that is cut off shows pins that the cluster has removed. The import writes nothing for these, so no leader
+    // refuses it.
+    let behind = context.client.search_current(&[("limit".into(), "1".into())]).await.err();
     let copied = copy(&mut listing, &mut import).await;
     let behind = behind.filter(|_| import.existing > 0);
     let (mut lost, pinned) = (std::mem::take(&mut import.lost), std::mem::take(&mut import.pinned));
@@ -47,16 +48,6 @@ pub(super) async fn run(context: &Context, mut args: PinImport) -> Result<(), Fa
         return Err(Failure::local("checking that the cluster still has its existing pins", error));
     }
     if lost.is_empty() { Ok(()) } else { Err(Failure::Shown(1)) }
-}
-
-/// A peer that is cut off shows pins that the cluster has removed. The import writes nothing for these, so no leader refuses it.
-async fn catch_up(client: &Client) -> Result<(), ClientError> {
-    let search = [("current", "true"), ("limit", "1")].map(|(key, value)| (key.into(), value.into()));
-    match client.search(&search).await {
-        // An earlier version cannot search.
-        Ok(_) | Err(ClientError::Local(_)) => Ok(()),
-        Err(error) => Err(error),
-    }
 }
 
 async fn copy(listing: &mut Listing, import: &mut Import<'_>) -> Result<(), Failure> {
