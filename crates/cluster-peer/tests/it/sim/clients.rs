@@ -1,6 +1,8 @@
 //! Clients that change a few CIDs at the same time, at any peers. Their calls and answers are recorded for the oracle.
 
-use super::oracle::{self, Action, Answer, Call, Copies, Life, Options, Request, Rules, SHARED, UPLOADER, USER};
+use super::oracle::{
+    self, Action, Answer, Call, Copies, History, Life, Options, Request, Rules, SHARED, UPLOADER, USER,
+};
 use super::peer::Peer;
 use super::uploads::{self, SHARD_SIZES, Uploads};
 use cluster_component::component::{Accounts as _, Adder, Pins, Replacement, Successor};
@@ -44,7 +46,7 @@ struct Order {
     shard_size: u64,
     /// What is restored.
     removed: Option<Removed>,
-    /// The CID to which a request moves.
+    /// The CID to which a request is moved or copied.
     to: Option<u8>,
 }
 
@@ -62,6 +64,8 @@ pub(super) struct Clients {
     record: Arc<Mutex<Record>>,
     /// The numbers of the CIDs in use, each with the number of its calls.
     in_use: [(u8, u8); CIDS_AT_ONCE],
+    /// The source and the target of each update. No CID has two, so that the oracle judges pairs.
+    updates: Vec<[u8; 2]>,
     pub(super) uploads: Uploads,
     /// Whether all content is sharded.
     shards: bool,
@@ -79,12 +83,14 @@ impl Record {
         self.moments
     }
 
-    /// A move is a call for each of its two CIDs.
+    /// A move or an update is a call for each of its two CIDs.
     fn begin(&mut self, peer: usize, order: &Order) -> Vec<Entry> {
         let begun = self.moment();
         let mut actions = vec![(order.item, order.action)];
-        if let (Action::MoveAway(owner, _), Some(to)) = (order.action, order.to) {
-            actions.push((to, Action::MoveHere(owner, None)));
+        match (order.action, order.to) {
+            (Action::MoveAway(owner, _), Some(to)) => actions.push((to, Action::MoveHere(owner, None))),
+            (Action::CopyAway(owner), Some(to)) => actions.push((to, Action::CopyHere(owner, None))),
+            _ => {}
         }
         let enter = |(item, action)| {
             let calls = self.calls.entry(item).or_default();
@@ -111,7 +117,8 @@ impl Record {
         let moment = self.moment();
         for entry in entries {
             let call = self.call(*entry);
-            let is_refused = answer == Answer::NotPinned && matches!(call.action, Action::MoveHere(..));
+            let is_refused =
+                answer == Answer::NotPinned && matches!(call.action, Action::MoveHere(..) | Action::CopyHere(..));
             call.answer = Some((moment, if is_refused { Answer::Refused } else { answer }));
         }
     }
@@ -119,7 +126,14 @@ impl Record {
 
 impl Clients {
     pub(super) fn new(scheduler: &Scheduler, uploads: Uploads, shards: bool) -> Self {
-        Self { scheduler: scheduler.clone(), record: Arc::default(), in_use: [(0, 0), (1, 0)], uploads, shards }
+        Self {
+            scheduler: scheduler.clone(),
+            record: Arc::default(),
+            in_use: [(0, 0), (1, 0)],
+            updates: Vec::new(),
+            uploads,
+            shards,
+        }
     }
 
     /// Makes up to three calls for one CID within a moment, often at one peer. A client can renew a request in the
@@ -137,7 +151,14 @@ impl Clients {
             let action = random_action(peer, label, self.shards, chance);
             let shard_size = if self.shards { SHARD_SIZES[usize::from(chance.one_in(5))] } else { 0 };
             let delay = Duration::from_millis(chance.below(2) * chance.below(20));
-            let to = matches!(action, Action::MoveAway(..)).then(|| self.take((slot + 1) % CIDS_AT_ONCE).0);
+            let has_target = matches!(action, Action::MoveAway(..) | Action::CopyAway(_));
+            let to = has_target.then(|| self.take((slot + 1) % CIDS_AT_ONCE).0);
+            if let (Action::CopyAway(_), Some(to)) = (action, to) {
+                if self.updates.iter().flatten().any(|used| [item, to].contains(used)) {
+                    continue;
+                }
+                self.updates.push([item, to]);
+            }
             self.call(peer, at, Order { shard_size, to, ..Order::of(item, action) }, delay);
             if let Some(end) = short_end(action).filter(|_| self.in_use[slot].1 < CALLS_OF_A_CID && chance.below(4) > 0)
             {
@@ -194,14 +215,26 @@ impl Clients {
     /// Checks that the calls explain the requests at a peer.
     pub(super) fn check(&self, rules: Rules, peer: &Peer) -> Result<(), String> {
         let state = peer.consensus().state();
-        for (item, calls) in &self.record.lock().calls {
-            let requests = in_model(&state.requests(&uploads::root(*item)).expect("the disk works"));
-            if !oracle::explains(rules, calls, &requests) {
-                let calls: Vec<String> = calls.iter().map(|call| format!("\n  {call:?}")).collect();
-                return Err(format!("no order of the calls for CID {item} leaves {requests:?}:{}", calls.concat()));
+        let record = self.record.lock();
+        let history = |item: u8| History {
+            calls: record.calls.get(&item).cloned().unwrap_or_default(),
+            requests: in_model(&state.requests(&uploads::root(item)).expect("the disk works")),
+        };
+        let describe = |item: u8| {
+            let History { calls, requests } = history(item);
+            let calls: Vec<String> = calls.iter().map(|call| format!("\n  {call:?}")).collect();
+            format!("CID {item} with {requests:?}:{}", calls.concat())
+        };
+        for item in record.calls.keys().filter(|item| !self.updates.iter().flatten().any(|used| used == *item)) {
+            let History { calls, requests } = history(*item);
+            if !oracle::explains(rules, &calls, &requests) {
+                return Err(format!("no order of the calls leaves {}", describe(*item)));
             }
         }
-        Ok(())
+        match self.updates.iter().find(|[from, to]| !oracle::explains_update(rules, &history(*from), &history(*to))) {
+            Some([from, to]) => Err(format!("no order of the calls leaves {}\nand {}", describe(*from), describe(*to))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the CID for the next call, and a key of the metadata that no other call for it has.
@@ -262,7 +295,7 @@ fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Actio
     };
     let copies = [Copies::Between(1, 1), Copies::Between(2, 3)].get(chance.place(8)).copied();
     let options = Options { life, copies, labels: label };
-    match chance.below(if shards { 20 } else { 27 }) {
+    match chance.below(if shards { 20 } else { 31 }) {
         0..11 if shards => Action::Upload(SHARED, options),
         2..8 if peer.node.is_some() => Action::Upload(SHARED, options),
         0..4 => Action::Pin(options),
@@ -271,6 +304,7 @@ fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Actio
         10 => Action::UserUnpin,
         11..16 => Action::Set(options),
         20..22 => Action::Relabel([SHARED, USER][chance.place(2)], label),
+        27.. => Action::CopyAway([SHARED, SHARED, USER][chance.place(3)]),
         25.. => Action::Extend(options),
         22.. => Action::MoveAway([SHARED, SHARED, USER][chance.place(3)], None),
         // A raft peer answers reads from what it has applied, which can be little after a restart.
@@ -323,12 +357,26 @@ async fn carry_out(
             let scope: Arc<dyn Pins> = if owner == USER { tenant } else { cluster };
             scope.replace(replacement(&order, owners()[owner].clone(), note_moved)).await?;
         }
-        Action::MoveHere(..) => unreachable!("it is only recorded"),
+        Action::CopyAway(owner) => update(if owner == USER { tenant } else { cluster }, &order).await?,
+        Action::MoveHere(..) | Action::CopyHere(..) => unreachable!("it is only recorded"),
         Action::Set(options) => drop(cluster.pin_set(cid, change_of(options)).await?),
         Action::Unpin => drop(cluster.unpin(&cid).await?),
         Action::Read => return Ok(Answer::Read(in_model(&cluster.requests(cid).await?))),
     }
     Ok(Answer::Done)
+}
+
+/// As the REST API updates a pin that is given by its CID, or for every other target, by its name.
+async fn update(scope: Arc<dyn Pins>, order: &Order) -> Result<(), ClusterError> {
+    let to = order.to.expect("an update has a target");
+    let [old, new] = [order.item, to].map(uploads::root);
+    let pin = Pin::new(new, PinOptions { pin_update: Some(old), ..PinOptions::default() });
+    if usize::from(to) / CIDS_AT_ONCE % 2 == 0 {
+        return scope.pin(pin).await.map(drop);
+    }
+    let choose =
+        move |_: &Requests, _: &Requests| Ok(Successor { owner: Owner::SHARED, pin: pin.clone(), ends: Vec::new() });
+    scope.replace(Replacement { old, new, choose: Arc::new(choose) }).await.map(drop)
 }
 
 /// As the Pinning Service API replaces a request.

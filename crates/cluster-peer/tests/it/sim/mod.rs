@@ -3,7 +3,7 @@
 //! tasks that panic. Each seed runs with crdt and with raft. After each step, the invariants that must
 //! always hold are checked; after the faults have ended, also those that must hold in a healthy cluster. Then the
 //! calls of the clients must explain the pinset, and their uploads must be readable. The clients pin, upload, shard,
-//! link files from folders, follow a name, restore from the trash, import, run jobs and purge; one is a tenant.
+//! update, link files from folders, follow a name, restore from the trash, import, run jobs and purge; one is a tenant.
 //!
 //! If a world fails, it prints its seed and its history. `cargo xtask sim 1 <seed>` runs it again.
 

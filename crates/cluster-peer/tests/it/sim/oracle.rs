@@ -6,6 +6,7 @@
 //! only the versions that it sees.
 
 use super::Kind;
+use std::collections::BTreeMap;
 
 /// The owners, as indexes of [`Requests`].
 pub(super) const SHARED: usize = 0;
@@ -42,12 +43,19 @@ impl Copies {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Request {
     pub(super) life: Life,
     pub(super) copies: Copies,
     /// A bit for each key of its metadata.
     pub(super) labels: u8,
+}
+
+impl Request {
+    /// This one with the life and the copies that satisfy both.
+    fn and(self, other: Self) -> Self {
+        Self { life: self.life.max(other.life), copies: self.copies.and(other.copies), ..self }
+    }
 }
 
 pub(super) type Requests = [Option<Request>; OWNERS];
@@ -80,6 +88,10 @@ pub(super) enum Action {
     MoveAway(usize, Option<Request>),
     /// The same call, as the other CID sees it.
     MoveHere(usize, Option<Request>),
+    /// `pin update` from this CID, by this owner.
+    CopyAway(usize),
+    /// The same call, as the other CID sees it. [`explains_update`] finds the request that was copied.
+    CopyHere(usize, Option<Request>),
     /// `pin set`.
     Set(Options),
     /// `pin rm`.
@@ -117,10 +129,46 @@ pub(super) struct Rules {
     pub(super) lost: Option<usize>,
 }
 
+/// The calls for a CID, and the requests that it has once all peers have exchanged their changes.
+#[derive(Debug, Clone)]
+pub(super) struct History {
+    pub(super) calls: Vec<Call>,
+    pub(super) requests: Requests,
+}
+
 /// Whether these calls can leave these requests, once all peers have exchanged their changes.
 pub(super) fn explains(rules: Rules, calls: &[Call], requests: &Requests) -> bool {
+    search(rules, calls, requests, &mut |_| true)
+}
+
+/// The same for the two CIDs of one `pin update`: the target must get a request that the source had during the call.
+pub(super) fn explains_update(rules: Rules, source: &History, target: &History) -> bool {
+    let explains_target = |copied| {
+        let mut calls = target.calls.clone();
+        for call in &mut calls {
+            if let Action::CopyHere(_, request) = &mut call.action {
+                *request = copied;
+            }
+        }
+        explains(rules, &calls, &target.requests)
+    };
+    if explains_target(None) {
+        return explains(rules, &source.calls, &source.requests);
+    }
+    // The update has taken effect, so it has read its source also if its client has no answer.
+    let mut calls = source.calls.clone();
+    for call in calls.iter_mut().filter(|call| matches!(call.action, Action::CopyAway(_))) {
+        call.answer = call.answer.or(Some((u64::MAX, Answer::Done)));
+    }
+    let mut known = BTreeMap::new();
+    search(rules, &calls, &source.requests, &mut |copied| {
+        *known.entry(copied).or_insert_with(|| explains_target(Some(copied)))
+    })
+}
+
+fn search(rules: Rules, calls: &[Call], requests: &Requests, is_copied: &mut dyn FnMut(Request) -> bool) -> bool {
     let calls = calls.iter().filter(|call| !matches!(call.answer, Some((_, Answer::Refused))));
-    Search { rules, calls: calls.copied().collect(), requests: *requests, made: Vec::new() }.succeeds()
+    Search { rules, calls: calls.copied().collect(), requests: *requests, is_copied, made: Vec::new() }.succeeds()
 }
 
 /// Whether the content of a CID must be there: an upload was acknowledged, and nothing can have ended its pin since.
@@ -136,6 +184,7 @@ pub(super) fn owes_content(calls: &[Call]) -> bool {
         Action::MoveHere(_, request) => !request.is_some_and(|request| matches!(request.life, Life::Short(_))),
         Action::Unpin | Action::MoveAway(SHARED, _) => call.answer.is_some_and(|(moment, _)| moment < upload.begun),
         Action::Restore(..) | Action::Relabel(..) | Action::MoveAway(..) | Action::UserUnpin | Action::Read => true,
+        Action::CopyAway(_) | Action::CopyHere(..) => true,
     };
     let is_upload = |call: &&Call| matches!((call.action, call.answer), (Action::Upload(..), Some((_, Answer::Done))));
     calls.iter().filter(is_upload).any(|upload| calls.iter().all(|call| is_safe_from(upload, call)))
@@ -154,14 +203,16 @@ struct Made {
     writes: Writes,
 }
 
-struct Search {
+struct Search<'a> {
     rules: Rules,
     calls: Vec<Call>,
     requests: Requests,
+    /// Whether the target of an update can have got this request.
+    is_copied: &'a mut dyn FnMut(Request) -> bool,
     made: Vec<Made>,
 }
 
-impl Search {
+impl Search<'_> {
     /// Whether the order so far can be completed.
     fn succeeds(&mut self) -> bool {
         let open: Vec<usize> = (0..self.calls.len()).filter(|at| self.made.iter().all(|m| m.call != *at)).collect();
@@ -181,6 +232,11 @@ impl Search {
                 for (answer, writes) in effects(call.action, before, self.rules.default_copies) {
                     let has_effect = writes.iter().any(Option::is_some);
                     if !call.answer.map_or(has_effect, |(_, given)| given == answer) || has_effect && !can_write {
+                        continue;
+                    }
+                    if let (Action::CopyAway(owner), Answer::Done) = (call.action, answer)
+                        && !to_copy(before, owner).into_iter().any(&mut *self.is_copied)
+                    {
                         continue;
                     }
                     self.made.push(Made { call: at, view, writes });
@@ -248,14 +304,7 @@ impl Search {
         for kept in 0..1 << short.len() {
             let short = short.iter().enumerate().filter(|(at, _)| kept & 1 << at != 0).map(|(_, version)| version);
             let left: Vec<Request> = long.iter().chain(short).copied().collect();
-            let combined = |named: &Request| {
-                let and = |all: Request, one: &Request| Request {
-                    life: all.life.max(one.life),
-                    copies: all.copies.and(one.copies),
-                    ..all
-                };
-                Some(left.iter().fold(*named, and))
-            };
+            let combined = |named: &Request| Some(left.iter().copied().fold(*named, Request::and));
             for version in left.iter().map(combined).chain(left.is_empty().then_some(None)) {
                 if !versions.contains(&version) {
                     versions.push(version);
@@ -277,6 +326,8 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
     match action {
         Action::Read => return vec![(Answer::Read(before), writes)],
         Action::UserUnpin if before[USER].is_none() => return vec![(Answer::NotPinned, writes)],
+        Action::CopyAway(owner) if to_copy(before, owner).is_empty() => return vec![(Answer::NotPinned, writes)],
+        Action::CopyAway(_) => {}
         Action::Unpin | Action::Set(_) if before == [None; OWNERS] => {
             return vec![(Answer::NotPinned, writes)];
         }
@@ -285,11 +336,11 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         }
         Action::Relabel(owner, labels) => writes[owner] = Some(before[owner].map(|old| Request { labels, ..old })),
         Action::MoveAway(owner, moved) if before[owner] == moved => writes[owner] = Some(None),
-        Action::MoveAway(..) | Action::MoveHere(_, None) => return Vec::new(),
+        Action::MoveAway(..) | Action::MoveHere(_, None) | Action::CopyHere(_, None) => return Vec::new(),
         Action::Unpin => writes = [Some(None); OWNERS],
         Action::UserUnpin => writes[USER] = Some(None),
         Action::Restore(owner, request) => writes[owner] = Some(before[owner].or(Some(request))),
-        Action::MoveHere(owner, Some(request)) => {
+        Action::MoveHere(owner, Some(request)) | Action::CopyHere(owner, Some(request)) => {
             let life = before[owner].map_or(request.life, |earlier| earlier.life.max(request.life));
             writes[owner] = Some(Some(Request { life, ..request }));
         }
@@ -331,6 +382,16 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         }
     }
     vec![(Answer::Done, writes)]
+}
+
+/// What an update can copy: the tenant's own request, or else the life and the copies of the combined pin. The metadata is
+/// that of the shared request, or else of the oldest, which can be any.
+fn to_copy(before: Requests, owner: usize) -> Vec<Request> {
+    if owner == USER {
+        return Vec::from_iter(before[USER]);
+    }
+    let named = before[SHARED].map_or_else(|| before.into_iter().flatten().collect(), |shared| vec![shared]);
+    named.into_iter().map(|named| before.into_iter().flatten().fold(named, Request::and)).collect()
 }
 
 fn changed(request: Request, options: Options) -> Request {
@@ -429,6 +490,25 @@ mod tests {
             [true; 2]
         );
         assert_eq!(can_leave(&calls(Action::MoveAway(SHARED, Some(old))), None), [false; 2]);
+    }
+
+    #[test]
+    fn an_update_copies_no_life_that_its_source_had_only_before_the_call() {
+        let rules = Rules { kind: Kind::Raft, default_copies: Copies::Everywhere, lost: None };
+        let with = |life| [Some(Request { life, copies: Copies::Everywhere, labels: 0 }), None, None];
+        let can_copy = |life, begun, answer| {
+            let update = |action| Call { answer, ..call(1, action, begun, 0) };
+            let renewal = call(0, Action::Set(living(Life::Forever)), 2, 4);
+            let calls =
+                vec![call(0, Action::Pin(living(Life::Long(9))), 0, 1), renewal, update(Action::CopyAway(SHARED))];
+            let target = History { calls: vec![update(Action::CopyHere(SHARED, None))], requests: with(life) };
+            explains_update(rules, &History { calls, requests: with(Life::Forever) }, &target)
+        };
+
+        for answer in [Some((6, Answer::Done)), None] {
+            assert_eq!([3, 5].map(|begun| can_copy(Life::Long(9), begun, answer)), [true, false]);
+            assert_eq!([3, 5].map(|begun| can_copy(Life::Forever, begun, answer)), [true; 2]);
+        }
     }
 
     #[test]
