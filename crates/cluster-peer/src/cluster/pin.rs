@@ -208,7 +208,7 @@ impl MainCluster {
             return Ok(pin);
         }
         self.parts.consensus.wait_for_sync().await?;
-        self.state.get(cid)?.ok_or(ClusterError::NotPinned)
+        self.stored_pin(*cid).await?.ok_or(ClusterError::NotPinned)
     }
 
     /// Returns the peers that should store the blocks of an add. For a pin that every peer holds, these are all members
