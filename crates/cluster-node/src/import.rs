@@ -12,8 +12,9 @@ use self::reader::PinReader;
 use crate::ports::SystemClock;
 use crate::state::{OfflineError, Overrides};
 use cluster_component::ports::Clock;
+use cluster_core::pinset::requests;
 use cluster_types::cid::CidError;
-use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Pin, Requests, StateEntry, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
@@ -166,27 +167,12 @@ fn write_runs(parts: mpsc::Receiver<Vec<StateEntry>>, overrides: &Overrides) -> 
 /// The sort key of a pin, and the pin in its stored form.
 type Row = (Vec<u8>, Vec<u8>);
 
-/// The stored form of two pins of one CID. Each owner has the last of their requests.
+/// The stored form of two pins of one CID.
 fn combined(earlier: &[u8], later: Vec<u8>) -> Vec<u8> {
-    let [Ok(mut earlier), Ok(mut both)] = [earlier, &later].map(|stored| Requests::from_proto(stored, None)) else {
-        return later;
-    };
-    earlier.by_owner.retain(|owner, _| !both.by_owner.contains_key(owner));
-    if earlier.by_owner.is_empty() {
-        return later;
+    match [earlier, &later].map(|stored| Requests::from_proto(stored, None)) {
+        [Ok(of_earlier), Ok(of_later)] => requests::joined(of_earlier, of_later).to_proto().unwrap_or(later),
+        _ => later,
     }
-    // The later form counts: the shards of the earlier one can be gone.
-    let is_whole = both.by_owner.values().all(|request| request.kind == PinType::Data);
-    for root in earlier.by_owner.values_mut().filter(|request| is_whole && request.kind == PinType::Meta) {
-        let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..root.options.clone() };
-        *root = Pin { timestamp: root.timestamp, ..Pin::new(root.cid, options) };
-    }
-    both.by_owner.extend(earlier.by_owner);
-    earlier.allocations.retain(|peer| !both.allocations.contains(peer));
-    both.allocations.extend(earlier.allocations);
-    let most = both.pin().and_then(|pin| usize::try_from(pin.options.replication_factor_max).ok());
-    both.allocations.truncate(most.unwrap_or(0));
-    both.to_proto().unwrap_or(later)
 }
 
 /// Sorts the pins by their keys. Several pins of one CID become one.
@@ -303,7 +289,7 @@ impl Iterator for Merged {
 mod tests {
     use super::reader::{INPUT_BYTES, PIN_BYTES_MAX};
     use super::*;
-    use cluster_types::Owner;
+    use cluster_types::{Owner, PinMode, PinOptions, PinType};
     use proptest::prelude::*;
 
     fn rows(input: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<(Cid, Pin)>, OfflineError> {

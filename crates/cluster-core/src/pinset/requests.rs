@@ -1,7 +1,9 @@
 //! How a new request changes those that its CID has, and which edits record that.
 
 use super::{Refusal, refuse, sharded};
-use cluster_types::{Cid, Edit, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests, StateEntry, Timestamp};
+use cluster_types::{
+    Cid, Edit, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose, Requests, StateEntry, Timestamp,
+};
 use std::collections::BTreeSet;
 
 /// The most bytes of the requests for one CID, as a line of an export. Their stored form is smaller. Each change of
@@ -149,6 +151,31 @@ pub fn to_update(requests: &Requests, owner: &Owner, user: &str) -> Option<Pin> 
         pin.options.metadata = named.options.metadata;
     }
     Some(pin)
+}
+
+/// These peers, and then the holders that a CID has, as far as the maximum allows.
+#[must_use]
+pub fn with_holders(first: &[PeerId], before: &Requests, max: usize) -> Vec<PeerId> {
+    let others = before.allocations.iter().filter(|peer| !first.contains(peer));
+    first.iter().chain(others).take(max).copied().collect()
+}
+
+/// The requests of two lines of an import for one CID. Each owner has the last of theirs. The later form counts, because the
+/// shards of the earlier one can be gone.
+#[must_use]
+pub fn joined(mut earlier: Requests, mut later: Requests) -> Requests {
+    earlier.by_owner.retain(|owner, _| !later.by_owner.contains_key(owner));
+    if earlier.by_owner.is_empty() {
+        return later;
+    }
+    let is_whole = later.by_owner.values().all(|request| request.kind == PinType::Data);
+    for root in earlier.by_owner.values_mut().filter(|request| is_whole && request.kind == PinType::Meta) {
+        *root = sharded::as_whole(root);
+    }
+    later.by_owner.append(&mut earlier.by_owner);
+    let max = later.pin().and_then(|pin| usize::try_from(pin.options.replication_factor_max).ok());
+    later.allocations = with_holders(&later.allocations, &earlier, max.unwrap_or(0));
+    later
 }
 
 /// Checks the size of all requests for a CID, and of the pin that they combine to.

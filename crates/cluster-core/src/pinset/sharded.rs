@@ -69,6 +69,13 @@ pub fn parts(whole: Whole, shards: &[Cid], options: &PinOptions) -> impl Iterato
     shards.iter().enumerate().map(pin).chain([list(whole.list, whole.root, options)])
 }
 
+/// The request that a root makes for its content as a whole.
+#[must_use]
+pub fn as_whole(root: &Pin) -> Pin {
+    let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..root.options.clone() };
+    Pin { timestamp: root.timestamp, ..Pin::new(root.cid, options) }
+}
+
 /// The request for a part again, with these options of its root.
 #[must_use]
 pub fn with_options(part: &Pin, options: &PinOptions) -> Pin {

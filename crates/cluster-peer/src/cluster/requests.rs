@@ -8,7 +8,7 @@ use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow;
-use cluster_core::pinset::requests::{self, names_copies};
+use cluster_core::pinset::requests::{self, names_copies, with_holders};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
@@ -302,12 +302,6 @@ pub(super) fn setting(
     let pin = after.pin().ok_or(ClusterError::NotPinned)?;
     let edits = requests::edits(pin.cid, before, &after, std::slice::from_ref(owner));
     Ok(Change::pinning(pin.clone(), edits, (pin, after)))
-}
-
-/// These peers, and then the holders that a CID has, as far as the maximum allows.
-pub(super) fn with_holders(first: &[PeerId], before: &Requests, max: usize) -> Vec<PeerId> {
-    let others = before.allocations.iter().filter(|peer| !first.contains(peer));
-    first.iter().chain(others).take(max).copied().collect()
 }
 
 /// The minimum and the maximum of a pin's copies.

@@ -19,7 +19,7 @@ use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, follow, requests};
-use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, Timestamp};
 use futures::future::Either;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,8 +41,7 @@ impl MainCluster {
             self.check_source(source, asked.cid, &Owner::SHARED).await?;
             let has_other_form = |pin: Pin| !pin.kind.is_part() && pin.reference != asked.reference;
             if order.purpose == Purpose::Extend && before.pin().is_some_and(has_other_form) {
-                let options = PinOptions { mode: PinMode::Recursive, shard_size: 0, ..asked.options.clone() };
-                let whole = Pin { timestamp: asked.timestamp, ..follow::unfollowed(Pin::new(asked.cid, options)) };
+                let whole = follow::unfollowed(sharded::as_whole(asked));
                 return Ok(self.decide_pin(whole, Purpose::Extend, before).await?.map(Either::Left));
             }
             Ok(self.decide_sharded(order, before).await?.map(Either::Right))

@@ -2,11 +2,12 @@
 
 use crate::cluster::MainCluster;
 use crate::cluster::pin::invalid;
-use crate::cluster::requests::{copies, setting, with_holders};
+use crate::cluster::requests::{copies, setting};
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::requests;
+use cluster_core::pinset::requests::with_holders;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use futures::future::join_all;
