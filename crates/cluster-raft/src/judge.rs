@@ -116,7 +116,7 @@ impl Judge {
             for ((position, edits), bases) in (0..).zip(group.read_each()).zip(bases) {
                 let is_next =
                     bases.iter().filter_map(|basis| self.first_for(&basis.subject)).all(|first| first == group.from);
-                let is_overtaken = |seen: &u64| bases.iter().any(|basis| can_be_restored(machine, basis, *seen));
+                let is_overtaken = |seen: &u64| bases.iter().any(|basis| can_have_lost_request(machine, basis, *seen));
                 let is_current = is_next
                     && !seen.get(position as usize).is_some_and(is_overtaken)
                     && draft.add(Decision::new(bases.to_vec(), edits))? == Verdict::Applied;
@@ -152,6 +152,6 @@ impl Judge {
 }
 
 /// Whether the CID of a basis can have lost a request since, even if it has the same ones now, or none again.
-fn can_be_restored(machine: &Machine, basis: &Basis, seen: u64) -> bool {
+fn can_have_lost_request(machine: &Machine, basis: &Basis, seen: u64) -> bool {
     matches!(&basis.subject, Subject::Cid(cid) if machine.can_have_removed(cid, seen))
 }
