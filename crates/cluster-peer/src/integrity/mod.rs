@@ -25,6 +25,7 @@ use cluster_core::tracker::row::Row;
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, PeerId, Pin};
 use confirming::{CHECKS_AT_ONCE, Checks};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use scrub::Scrub;
 use std::sync::{Arc, Weak};
@@ -46,6 +47,9 @@ pub(crate) trait Index: Send + Sync {
     fn can_have(&self, pin: &Pin) -> bool {
         self.is_own(pin) || self.row(&pin.cid).map_or(true, |row| row.is_some_and(|row| row.is_surplus()))
     }
+
+    /// Waits a moment for the changes of the pinset that this peer has missed, and returns whether it has them.
+    fn catch_up(&self) -> BoxFuture<'_, bool>;
 
     /// Whether every pin has its row.
     fn is_complete(&self) -> bool;

@@ -31,6 +31,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The repairs that a request waits for. Further damaged copies are repaired too, but are reported as damaged.
 const REPAIRS_MAX: usize = 1_000;
 
+const BEHIND: &str = "this peer has not received all its changes yet (retry, or check `ipfs-cluster-ctl health`)";
+
 type Reports = Sender<Result<CopyCheck, TrackerError>>;
 
 /// Why a request ends early.
@@ -99,10 +101,9 @@ impl Integrity {
         bytes: &Arc<AtomicU64>,
         mut reports: Reports,
     ) -> Result<(), Stop> {
-        if cids.is_empty()
-            && let Err(error) = self.connector.check_has_pins().await
-        {
-            let error = format!("the pinset can lack pins: {error}");
+        let is_of_all = cids.is_empty();
+        if is_of_all && let Some(reason) = self.why_pins_can_lack().await? {
+            let error = format!("the pinset can lack pins: {reason}");
             send(&mut reports, self.report(None, CheckResult::Failed, 0, error)).await?;
         }
         let bytes = Arc::clone(bytes);
@@ -111,7 +112,7 @@ impl Integrity {
             std::future::ready(()).boxed()
         });
         let reading = self.begin_pass(count);
-        let check = |cid| Arc::clone(self).verify_one(cid, reading.clone());
+        let check = |cid| Arc::clone(self).verify_one(cid, is_of_all, reading.clone());
         let mut checks = self.own_pins(self.index()?, cids).map_ok(check).try_buffer_unordered(VERIFIED_AT_ONCE);
         let mut repairs = Vec::new();
         while let Some(check) = checks.try_next().await? {
@@ -127,6 +128,13 @@ impl Integrity {
         self.await_repairs(repairs, &mut reports).await
     }
 
+    async fn why_pins_can_lack(&self) -> Result<Option<String>, Stop> {
+        Ok(match self.connector.check_has_pins().await {
+            Err(error) => Some(error.to_string()),
+            Ok(()) => (!self.index()?.catch_up().await).then(|| BEHIND.into()),
+        })
+    }
+
     /// These CIDs, or if there are none, those of all pins that this peer should hold or keeps.
     fn own_pins(&self, index: Arc<dyn Index>, cids: Vec<Cid>) -> stream::BoxStream<'static, Result<Cid, TrackerError>> {
         if !cids.is_empty() {
@@ -140,7 +148,12 @@ impl Integrity {
     }
 
     /// Returns the report on one copy, and the number of its failed attempts. `None` if this peer should have no copy.
-    async fn verify_one(self: Arc<Self>, cid: Cid, reading: Reading) -> Result<Option<(CopyCheck, u32)>, TrackerError> {
+    async fn verify_one(
+        self: Arc<Self>,
+        cid: Cid,
+        is_of_all: bool,
+        reading: Reading,
+    ) -> Result<Option<(CopyCheck, u32)>, TrackerError> {
         let report = |result, bytes, error| Some((self.report(Some(cid), result, bytes, error), 0));
         if let Some(pin) = self.pin_with_copy(&cid).await? {
             let _turn = self.verifying.acquire().await;
@@ -160,7 +173,8 @@ impl Integrity {
         }
         let (pin, row) = self.own_pin_and_row(cid).await?;
         Ok(match row {
-            _ if pin.is_none() => None,
+            // The peer that has named the pin can have got it first.
+            _ if pin.is_none() && (is_of_all || self.state.contains(&cid)?) => None,
             Some(row) if row.is_damaged() => {
                 blocking(|| self.index()?.take(vec![Event::Recover(cid)]))?;
                 Some((self.report(Some(cid), CheckResult::Repairing, 0, row.error), row.attempts))

@@ -8,6 +8,7 @@ use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::Row;
 use cluster_types::store::StoreError;
 use cluster_types::{Cid, Pin};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,6 +35,11 @@ impl Index for TrackerShell {
 
     fn row(&self, cid: &Cid) -> Result<Option<Row>, StoreError> {
         read(&*self.parts.store, cid)
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, bool> {
+        let consensus = &*self.parts.consensus;
+        Box::pin(async { self.backlog.wait(consensus, &*self.parts.clock).await && !consensus.is_catching_up() })
     }
 
     fn is_complete(&self) -> bool {

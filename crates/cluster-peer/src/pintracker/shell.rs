@@ -116,7 +116,7 @@ pub(super) struct TrackerShell {
     pub(super) integrity: Arc<Integrity>,
     /// Notified when the daemon may have lost any pin.
     pub(super) doubts_daemon: Notify,
-    backlog: Backlog,
+    pub(super) backlog: Backlog,
     reads: SharedBlocking,
     driven: parking_lot::Mutex<Driven>,
     /// The two tasks that lock `driven` most of the time wait for this first, which needs no thread.

@@ -6,7 +6,7 @@ use cluster_component::component::{Copies as _, Members as _, Pins as _, PinsetC
 use cluster_component::ports::sleep;
 use cluster_peer::state::dsstate::DsState;
 use cluster_testkit::disk::DiskFault;
-use cluster_types::integrity::CheckResult;
+use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::problem::ProblemKind;
 use cluster_types::{Condition, DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
@@ -231,6 +231,20 @@ fn a_check_of_all_pins_fails_while_a_member_has_another_pinset() {
 
     let failures = failures(&cluster);
     assert!(matches!(&failures[..], [error] if error.contains("can have imported different files")), "{failures:?}");
+    let reports = cluster.ask(0, |c| c.verify(Some(cid(1))).try_concat()).expect("reports");
+    assert_eq!(Vec::from_iter(reports.iter().map(|it| it.result)), [CheckResult::Missing]);
+}
+
+#[test]
+fn a_member_that_can_lack_changes_fails_a_check_of_all_its_pins() {
+    let mut cluster = Cluster::of(2, &Setup { raft: Some(super::raft::founded_by(2)), ..setup(1, 1) });
+    cluster.crash(1);
+    cluster.run(30);
+
+    let reports = cluster.ask(0, |c| c.verify(None).try_concat()).expect("reports");
+
+    let is_behind = |it: &CopyCheck| it.peer == cluster.id(0) && it.error.contains("not received all its changes");
+    assert!(reports.iter().any(is_behind), "{reports:?}");
 }
 
 #[test]
