@@ -367,6 +367,23 @@ mod tests {
     }
 
     #[test]
+    fn a_line_with_few_keys_gives_the_pin_that_a_pin_add_would() {
+        let overrides = Overrides::default().with_defaults(cluster_core::pinset::DefaultFactors { min: 2, max: 3 });
+        for (keys, max_depth) in
+            [("", -1), (r#","mode":"recursive""#, -1), (r#","mode":"direct""#, 0), (r#","max_depth":0"#, 0)]
+        {
+            let line = format!(r#"{{"cid":"{}"{keys}}}"#, cid(0));
+
+            let mut rows = Checked::read(&mut line.as_bytes(), &overrides).and_then(Checked::into_rows).expect("read");
+
+            let mode = PinMode::from_max_depth(max_depth);
+            let options =
+                PinOptions { mode, replication_factor_min: 2, replication_factor_max: 3, ..Default::default() };
+            assert_eq!(rows.next().expect("a row").expect("read").1, Pin::new(cid(0), options).to_proto(), "{keys}");
+        }
+    }
+
+    #[test]
     fn an_invalid_pin_is_reported_with_its_number_and_line() {
         let fault = |input: &str| rows(input).expect_err("refused").to_string();
 

@@ -54,7 +54,8 @@ pub struct DefaultFactors {
 
 impl DefaultFactors {
     /// Fills in the factors that are 0. If a default contradicts the one factor that is given, both get its value.
-    fn complete(self, min: i32, max: i32) -> (i32, i32) {
+    #[must_use]
+    pub fn complete(self, min: i32, max: i32) -> (i32, i32) {
         let filled = (if min == 0 { self.min } else { min }, if max == 0 { self.max } else { max });
         match (min, max) {
             (given @ (-1 | 1..), 0) | (0, given @ (-1 | 1..)) if check_factors(filled.0, filled.1).is_err() => {

@@ -1,7 +1,7 @@
 //! The options of an import that replace the copies of all its pins.
 
-use cluster_core::pinset::check_factors;
-use cluster_types::{PeerId, Pin, StateEntry, peer_id};
+use cluster_core::pinset::{DefaultFactors, check_factors};
+use cluster_types::{PeerId, Pin, PinType, StateEntry, peer_id};
 
 /// Values that replace those of the imported pins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -9,6 +9,7 @@ pub struct Overrides {
     min: Option<i32>,
     max: Option<i32>,
     allocations: Option<Vec<PeerId>>,
+    defaults: Option<DefaultFactors>,
 }
 
 impl Overrides {
@@ -21,7 +22,14 @@ impl Overrides {
             min: (min > 0).then_some(min),
             max: (max > 0).then_some(max),
             allocations: (!peers.is_empty()).then_some(peers),
+            defaults: None,
         }
+    }
+
+    /// Gives these factors to the pins that have none, as a `pin add` does.
+    #[must_use]
+    pub fn with_defaults(self, defaults: DefaultFactors) -> Self {
+        Self { defaults: Some(defaults), ..self }
     }
 
     pub(crate) fn apply(&self, entry: &mut StateEntry) {
@@ -41,8 +49,12 @@ impl Overrides {
 
     /// If the two factors do not fit together, both become the given minimum, or else the given maximum.
     fn set_factors(&self, pin: &mut Pin) {
-        let Some(given) = self.min.or(self.max) else { return };
         let options = &mut pin.options;
+        if let Some(defaults) = self.defaults.filter(|_| pin.kind == PinType::Data) {
+            (options.replication_factor_min, options.replication_factor_max) =
+                defaults.complete(options.replication_factor_min, options.replication_factor_max);
+        }
+        let Some(given) = self.min.or(self.max) else { return };
         let min = self.min.unwrap_or(options.replication_factor_min);
         let max = self.max.unwrap_or(options.replication_factor_max);
         let fits = check_factors(min, max).is_ok();

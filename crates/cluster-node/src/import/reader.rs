@@ -5,7 +5,7 @@ pub mod fuzzing;
 
 use crate::state::OfflineError;
 use cluster_component::text::{json_problem, newlines, utf8_or_windows};
-use cluster_types::{Pin, StateEntry};
+use cluster_types::{Pin, PinType, StateEntry};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::io::Read;
 
@@ -127,7 +127,24 @@ impl<R: Read> PinReader<R> {
 /// Reads the text of a pin again if it can have requests. Few have any, and their reader is slower.
 fn with_requests(pin: Pin, text: &[u8]) -> serde_json::Result<StateEntry> {
     let text = utf8_or_windows(text);
-    if text.contains("\"requests\"") { serde_json::from_str(&text) } else { Ok(pin.into()) }
+    let mut entry = if text.contains("\"requests\"") { serde_json::from_str(&text)? } else { pin.into() };
+    match &mut entry {
+        StateEntry::Pin(pin) => complete(pin, &text),
+        StateEntry::Requests(requests) => requests.by_owner.values_mut().for_each(|pin| complete(pin, &text)),
+        StateEntry::Record(..) => {}
+    }
+    Ok(entry)
+}
+
+/// A line without `type` is an ordinary pin. Only the depth is stored, so it follows the mode, unless the line has it alone.
+fn complete(pin: &mut Pin, text: &str) {
+    if pin.kind == PinType::Bad {
+        pin.kind = PinType::Data;
+    }
+    if pin.kind == PinType::Data && pin.max_depth == 0 && (text.contains("\"mode\"") || !text.contains("\"max_depth\""))
+    {
+        pin.max_depth = pin.options.mode.max_depth();
+    }
 }
 
 /// Returns the first value of a text, and its length.

@@ -118,8 +118,9 @@ fn import(folder: &Folder, args: &Import, force: bool) -> Result<(), Failure> {
             (Box::new(io::stdin().lock()), Progress::new(0, false))
         }
     };
-    let overrides = Overrides::new(args.replication_min, args.replication_max, &args.allocations);
     let configuration = load(folder)?;
+    let overrides = Overrides::new(args.replication_min, args.replication_max, &args.allocations)
+        .with_defaults(configuration.cluster.default_factors());
     let me = load_identity(folder)?.id();
     // As in the reference: with raft, the new cluster consists of this peer and those in the peerstore.
     let known = folder.peers_in(&configuration.cluster.peerstore_file);
