@@ -135,9 +135,10 @@ impl MainCluster {
 
     fn unplaced_report(&self, pin: &Pin) -> Option<CopyCheck> {
         let minimum = pin.options.replication_factor_min;
+        let needed = cluster_types::copies::needed(minimum);
         is_unplaced(minimum, &pin.allocations).then(|| {
             let error = format!(
-                "only {} of its {minimum} copies are allocated to a peer: add a peer, make room, or ask for fewer copies",
+                "only {} of its {needed} copies are allocated to a peer: add a peer, make room, or ask for fewer copies",
                 pin.allocations.len()
             );
             self.own_report(Some(pin.cid), CheckResult::Missing, error)

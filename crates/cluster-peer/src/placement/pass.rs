@@ -76,7 +76,8 @@ impl<'a> Pass<'a> {
 
     /// Peers that did not answer are used only if the pin cannot do without them.
     fn plan(&self, pin: &Pin, goal: Goal, bytes: u64, copies: &BTreeMap<PeerId, Held>) -> Result<Plan, ClusterError> {
-        let count = |factor: i32| usize::try_from(factor).unwrap_or(0);
+        // An import by an earlier build can have left the factors at 0.
+        let count = |factor: i32| if factor < 0 { 0 } else { cluster_types::copies::needed(factor) };
         let wanted = (count(pin.options.replication_factor_min), count(pin.options.replication_factor_max));
         let among = |order: &[PeerId]| {
             let case = Case { allocations: &pin.allocations, wanted, bytes, copies, order };
