@@ -1,8 +1,8 @@
 //! Keeps members that have imported different pinsets out of one cluster.
 //!
 //! An import is not in the log, and all imports begin their logs alike. Raft would take them for equal, and never send
-//! the pins that a member lacks. So a member neither votes nor accepts entries until a majority has imported the same.
-//! Two majorities have a member in common, so only one import can begin a cluster.
+//! the pins that a member lacks. So a member neither votes nor accepts entries until a majority has imported the same, and
+//! until their cluster has its identity, it listens only to these.
 
 use crate::identity::ClusterId;
 use crate::types::Member;
@@ -11,17 +11,10 @@ use cluster_types::{PeerId, StateEntry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The index of the entry that stands for an import.
-pub(crate) const IMPORT_INDEX: u64 = 1;
-
-/// The import with which the log of this peer begins.
+/// The import with which the log of this peer begins: the sum of the checksums of its members, pins and records. So their
+/// order does not matter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Import {
-    /// The sum of the checksums of its members, pins and records, so their order does not matter.
-    digest: u64,
-    /// The cluster that this peer was in before.
-    pub(crate) replaces: Option<ClusterId>,
-}
+pub(crate) struct Import(u64);
 
 /// What a peer says about the import with which its log begins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,19 +23,24 @@ pub(crate) enum Imported {
     #[default]
     Unknown,
     Nothing,
-    Digest(u64),
+    This(Import),
 }
 
-impl Imported {
-    pub(crate) fn of(import: Option<Import>) -> Self {
-        import.map_or(Self::Nothing, |import| Self::Digest(import.digest))
-    }
+/// What a peer does that has imported, and whose cluster has no identity yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// Elect a leader with these members.
+    Begin(BTreeSet<Member>),
+    /// Follow this cluster, which a majority has begun with the same import.
+    Join(ClusterId),
+    /// Ask again later. These members have another pinset.
+    Wait(Vec<Member>),
 }
 
 impl Import {
     /// One without pins.
-    pub(crate) fn new(members: &BTreeSet<PeerId>, replaces: Option<ClusterId>) -> Self {
-        let mut import = Self { digest: 0, replaces };
+    pub(crate) fn new(members: &BTreeSet<PeerId>) -> Self {
+        let mut import = Self(0);
         members.iter().for_each(|member| import.add_bytes(&member.to_bytes()));
         import
     }
@@ -54,65 +52,91 @@ impl Import {
     }
 
     fn add_bytes(&mut self, bytes: &[u8]) {
-        self.digest = self.digest.wrapping_add(crc32fast::hash(bytes).into());
+        self.0 = self.0.wrapping_add(crc32fast::hash(bytes).into());
     }
 
-    /// Whether this peer can begin, by what the other members say. `None`: one has not answered.
-    pub(crate) fn is_confirmed(&self, others: &[(Member, Option<Hello>)]) -> bool {
-        match others {
-            // It copies the pinset of this peer.
-            [(_, Some(partner))] if partner.members.is_empty() => true,
-            _ => 2 * (1 + self.members_that_agree(others, true).count()) > 1 + others.len(),
+    /// Decides by what the other members say; `None` is one that has not answered. This peer was in the `former` cluster
+    /// before, which can have begun with the same file.
+    pub(crate) fn next(self, former: Option<ClusterId>, others: &[(Member, Option<Hello>)]) -> Next {
+        // The only other member has everything that was acknowledged, or else it has lost that, and copies this pinset.
+        if let [(partner, Some(hello))] = others
+            && (hello.members.is_empty() || (hello.imported, hello.cluster) == (Imported::Nothing, None))
+        {
+            return Next::Begin([*partner].into());
+        }
+        let answered = others.iter().filter_map(|(member, hello)| Some((*member, hello.as_ref()?)));
+        let (same, different): (Vec<_>, Vec<_>) =
+            answered.filter(|(_, hello)| !hello.members.is_empty()).partition(|(_, hello)| {
+                [Imported::Unknown, Imported::This(self)].contains(&hello.imported)
+                    && (former.is_none() || hello.cluster != former)
+            });
+        let new =
+            BTreeSet::from_iter(same.iter().filter(|(_, hello)| hello.cluster.is_none()).map(|(member, _)| *member));
+        match same.iter().find_map(|(_, hello)| hello.cluster) {
+            // A cluster that has an identity is older than the imports of this majority.
+            _ if 2 * (1 + new.len()) > 1 + others.len() => Next::Begin(new),
+            Some(cluster) => Next::Join(cluster),
+            None => Next::Wait(different.into_iter().map(|(member, _)| member).collect()),
         }
     }
+}
 
-    /// Explains what to do about the members that have another pinset, if there are any.
-    pub(crate) fn conflict(&self, others: &[(Member, Option<Hello>)]) -> Option<String> {
-        let names = Vec::from_iter(self.members_that_agree(others, false).map(|member| member.to_string()));
-        (!names.is_empty()).then(|| {
-            format!(
-                "this peer has imported a pinset, and {} did not import the same pins for the same members. To use \
-                 this pinset: stop all members, list the same peers in each file peerstore, and import the same file \
-                 at each. To use theirs: run state cleanup here, which keeps a backup, then daemon --bootstrap with \
-                 the address of a member, and add the missing pins with ipfs-cluster-ctl pin add --extend --file",
-                names.join(", ")
-            )
-        })
-    }
-
-    /// Of the members that have data, those that have made this import, or those that have not.
-    fn members_that_agree(&self, others: &[(Member, Option<Hello>)], agree: bool) -> impl Iterator<Item = Member> {
-        let has_made_it = |hello: &Hello| {
-            // The replaced cluster can have begun with the same file.
-            let is_replaced = self.replaces.is_some() && hello.cluster == self.replaces;
-            !is_replaced && [Imported::Unknown, Imported::Digest(self.digest)].contains(&hello.imported)
-        };
-        others.iter().filter_map(move |(member, hello)| {
-            hello.as_ref().filter(|hello| !hello.members.is_empty() && has_made_it(hello) == agree).map(|_| *member)
-        })
-    }
+/// Explains what to do about the members that have another pinset.
+pub(crate) fn conflict(members: &[Member]) -> String {
+    format!(
+        "this peer has imported a pinset, and {} did not import the same pins for the same members. To use this pinset: \
+         stop all members, list the same peers in each file peerstore, and import the same file at each. To use theirs: \
+         run state cleanup here, which keeps a backup, then daemon --bootstrap with the address of a member, and add the \
+         missing pins with ipfs-cluster-ctl pin add --extend --file",
+        Vec::from_iter(members.iter().map(Member::to_string)).join(", ")
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const OWN: Import = Import { digest: 7, replaces: None };
+    const OWN: Import = Import(7);
 
-    fn confirms(answers: &[Option<Hello>]) -> bool {
-        OWN.is_confirmed(&Vec::from_iter((2..).map(Member::from).zip(answers.iter().cloned())))
+    fn hello(imported: Imported, cluster: Option<u64>) -> Option<Hello> {
+        let cluster = cluster.and_then(identity);
+        Some(Hello { members: [Member::from(1)].into(), imported, cluster, ..Hello::default() })
+    }
+
+    fn identity(number: u64) -> Option<ClusterId> {
+        ClusterId::of(&[(Member::default(), number)].into())
+    }
+
+    /// This peer was in the cluster 1. The others are the members from 2 on.
+    fn next(answers: &[&Option<Hello>]) -> Next {
+        OWN.next(identity(1), &Vec::from_iter((2..).map(Member::from).zip(answers.iter().copied().cloned())))
+    }
+
+    fn members<T: FromIterator<Member>>(numbers: &[u64]) -> T {
+        numbers.iter().copied().map(Member::from).collect()
     }
 
     #[test]
-    fn an_import_needs_a_majority_that_has_made_it_or_a_partner_without_data() {
-        let with = |imported| Some(Hello { members: [Member::from(1)].into(), imported, ..Hello::default() });
+    fn a_cluster_begins_with_a_majority_that_has_made_the_import_or_with_a_partner_without_data() {
         let [same, other, none, earlier] =
-            [Imported::Digest(7), Imported::Digest(8), Imported::Nothing, Imported::Unknown].map(with);
-        let empty = Some(Hello::default());
+            &[Imported::This(OWN), Imported::This(Import(8)), Imported::Nothing, Imported::Unknown]
+                .map(|it| hello(it, None));
+        let empty = &Some(Hello::default());
 
-        assert!(confirms(&[]) && confirms(std::slice::from_ref(&empty)));
-        assert!(confirms(&[same.clone(), other.clone()]) && confirms(&[earlier, None]));
-        assert!(!confirms(&[None]) && !confirms(&[empty.clone(), empty]));
-        assert!(!confirms(&[other.clone(), none]) && !confirms(&[same, other, None]));
+        for answers in [&[empty][..], &[same, other], &[earlier, &None]] {
+            assert_eq!(next(answers), Next::Begin(members(&[2])));
+        }
+        assert_eq!(next(&[empty, empty]), Next::Wait(Vec::new()));
+        assert_eq!(next(&[other, none]), Next::Wait(members(&[2, 3])));
+        assert_eq!(next(&[same, other, &None]), Next::Wait(members(&[3])));
+    }
+
+    #[test]
+    fn a_cluster_that_began_with_the_same_pins_is_joined_unless_the_import_is_later() {
+        let [new, former, running] = &[None, Some(1), Some(2)].map(|cluster| hello(Imported::This(OWN), cluster));
+
+        assert_eq!(Some(next(&[running, &None])), identity(2).map(Next::Join));
+        assert_eq!(next(&[former, &None]), Next::Wait(members(&[2])));
+        assert_eq!(next(&[running, new]), Next::Begin(members(&[3])));
     }
 }

@@ -163,6 +163,11 @@ impl LogStore {
         self.write_meta("import", &import)
     }
 
+    /// The cluster that this peer was in before its last cleanup or import.
+    pub(crate) fn former(&self) -> Result<Option<ClusterId>, LogError> {
+        self.meta(FORMER)
+    }
+
     /// Whether this peer began without data, and has not had all committed entries since.
     pub(crate) fn replays(&self) -> Result<bool, LogError> {
         Ok(self.meta("replays")?.unwrap_or(false))
@@ -333,16 +338,26 @@ impl LogStore {
 /// whole pinset. The key sorts before all others in its table.
 const STARTING_OVER: &[u8] = b"anew";
 
+const FORMER: &str = "former";
+
 /// Removes the log, the votes, the snapshots and the pinset on disk. That pinset can be there even if the state is in
 /// memory: if the configuration was changed, it would come back with the next change. The peer does not start until
-/// [`started_over`] is called.
-pub(crate) fn start_over(store: &dyn Datastore) -> Result<(), StoreError> {
+/// [`started_over`] is called. It remembers the `cluster` that it was in, or else the one before.
+pub(crate) fn start_over(store: &dyn Datastore, cluster: Option<ClusterId>) -> Result<(), StoreError> {
+    // The rows can be damaged, and are removed all the same.
+    let earlier = || store.get(Table::RaftMeta, FORMER.as_bytes()).ok().flatten().and_then(|row| decode(&row).ok());
+    let former = cluster.or_else(earlier).and_then(|cluster| encode(&cluster).ok());
     let mut batch = Batch::new();
     batch.put(Table::RaftMeta, STARTING_OVER, Bytes::new());
     store.write(batch)?;
     store.remove_range(Table::RaftLog, Bound::Unbounded, Bound::Unbounded)?;
     store.remove_range(Table::RaftMeta, Bound::Excluded(STARTING_OVER), Bound::Unbounded)?;
     store.remove_range(Table::Pins, Bound::Unbounded, Bound::Unbounded)?;
+    if let Some(row) = former {
+        let mut batch = Batch::new();
+        batch.put(Table::RaftMeta, FORMER, row);
+        store.write(batch)?;
+    }
     store.sync()
 }
 

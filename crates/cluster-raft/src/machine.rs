@@ -258,7 +258,7 @@ impl Machine {
     }
 }
 
-fn stored_mark(state: &dyn State) -> Result<Mark, MachineError> {
+pub(crate) fn stored_mark(state: &dyn State) -> Result<Mark, MachineError> {
     Ok(state.mark()?.map(|bytes| decode(&bytes)).transpose()?.unwrap_or_default())
 }
 

@@ -1,9 +1,9 @@
 //! Works on the pinset of a peer that is not running: completes, imports, removes it, and writes backups.
 
 use crate::identity::ClusterId;
-use crate::imports::{IMPORT_INDEX, Import};
+use crate::imports::Import;
 use crate::log::{self, LogStore};
-use crate::machine::{Machine, Mark};
+use crate::machine::{Machine, Mark, stored_mark};
 use crate::types::{LogId, Member, Membership};
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{State, StateRead, edited};
@@ -213,11 +213,10 @@ pub fn import(
     let log = LogStore::new(Arc::clone(store));
     // Unreadable data is being replaced anyway.
     let term = if members.len() == 1 { log.last_term().unwrap_or(0) + TERMS_AHEAD } else { 1 };
-    let former = || Pinset::with_whole_log(store, state).ok()?.cluster.id.or_else(|| log.import().ok()??.replaces);
-    let mut import = Import::new(members, if members.len() == 1 { None } else { former() });
-    log::start_over(&**store)?;
+    let mut import = Import::new(members);
+    log::start_over(&**store, cluster_of(&**state))?;
     // The leader of this entry is nobody, so that it is the same at every member that imports the pins.
-    let id = LogId::new(CommittedLeaderId::new(term, Member::default()), IMPORT_INDEX);
+    let id = LogId::new(CommittedLeaderId::new(term, Member::default()), 1);
     let voters: BTreeSet<Member> = members.iter().copied().map(Member::new).collect();
     let membership = Membership::new(Some(id), openraft::Membership::new(vec![voters], None));
     let mut mark = Mark { applied: Some(id), membership, ..Mark::default() };
@@ -243,9 +242,14 @@ pub fn import(
 /// # Errors
 /// When the store fails.
 pub fn clean(store: &dyn Datastore, state: &dyn State) -> Result<(), OfflineError> {
-    log::start_over(store)?;
+    log::start_over(store, cluster_of(state))?;
     state.replace(&mut std::iter::empty(), None)?;
     Ok(log::started_over(store)?)
+}
+
+/// The identity that a pinset has, unless it is damaged. One in memory must have been read before.
+fn cluster_of(state: &dyn State) -> Option<ClusterId> {
+    ClusterId::of(&stored_mark(state).ok()?.groups)
 }
 
 fn backup_path(folder: &Path, number: usize) -> PathBuf {

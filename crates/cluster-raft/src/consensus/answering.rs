@@ -14,6 +14,7 @@ use crate::types::{Group, LogId, Member};
 use crate::wire::{Answer, Hello, Message};
 use cluster_component::errors::ConsensusError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -181,7 +182,9 @@ impl RaftConsensus {
         if self.waits.load(Ordering::SeqCst) {
             return Some("this peer has no raft state and is waiting to be added".into());
         }
-        if self.compares_import.load(Ordering::SeqCst) {
+        // A piece does not name its sender, and has no effect without the rest.
+        let is_from = |members: &BTreeSet<Member>| message.sender().0.is_none_or(|sender| members.contains(&sender));
+        if self.importers.lock().as_ref().is_some_and(|importers| !is_from(importers)) {
             return Some("this peer has imported a pinset, and waits for a majority that has imported the same".into());
         }
         let contradicts = || match message {
@@ -269,7 +272,7 @@ fn hello(running: &Running) -> Hello {
         cluster: running.machine.cluster(),
         reads_welcome_to: true,
         reads_edits: running.machine.reads_edits(),
-        imported: Imported::of(running.import),
+        imported: running.import.map_or(Imported::Nothing, Imported::This),
     }
 }
 

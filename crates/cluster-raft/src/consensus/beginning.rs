@@ -4,7 +4,7 @@
 use super::{RaftConsensus, Running, UPKEEP};
 use crate::founding::{self, Plan, Said, plan};
 use crate::identity::{ClusterId, naming_group};
-use crate::imports::Import;
+use crate::imports::{self, Import, Next};
 use crate::judge::Proposed;
 use crate::log::LogError;
 use crate::members::MemberChange;
@@ -82,21 +82,34 @@ impl RaftConsensus {
         }
     }
 
-    /// Lets this peer take part in its cluster as soon as a majority has made the same import.
-    pub(super) async fn compare_import(self: Arc<Self>, import: Import, others: Vec<Member>) {
+    /// Lets this peer take part in the cluster of those that have made the same import, until that has its identity.
+    pub(super) async fn compare_import(
+        self: Arc<Self>,
+        import: Import,
+        former: Option<ClusterId>,
+        others: Vec<Member>,
+    ) {
         let Ok(running) = self.running() else { return };
-        loop {
+        while self.cluster(&running).is_none() {
             let answers = self.hellos(&others).await.into_iter().map(|(member, hello)| (member, hello.ok()));
-            let answers = Vec::from_iter(answers);
-            if import.is_confirmed(&answers) {
-                break;
+            match import.next(former, &Vec::from_iter(answers)) {
+                Next::Begin(members) => {
+                    *self.importers.lock() = Some(members);
+                    self.not_founded.lock().take();
+                    running.engine.runtime_config().elect(true);
+                }
+                Next::Join(cluster) => match self.open_to(&running, Some(cluster)) {
+                    Ok(()) => break,
+                    Err(error) => self.note_not_founded(error.to_string()),
+                },
+                // An earlier reason outlasts the members that exit because of it.
+                Next::Wait(different) if different.is_empty() => {}
+                Next::Wait(different) => self.note_not_founded(imports::conflict(&different)),
             }
-            // The reason outlasts the members that exit because of it.
-            import.conflict(&answers).into_iter().for_each(|conflict| self.note_not_founded(conflict));
             sleep(ASK_AGAIN).await;
         }
         self.not_founded.lock().take();
-        self.compares_import.store(false, Ordering::SeqCst);
+        self.importers.lock().take();
         running.engine.runtime_config().elect(true);
     }
 
@@ -109,7 +122,7 @@ impl RaftConsensus {
         }
     }
 
-    /// Lets this peer, which has no data, accept raft messages: those of this cluster, if its identity is known.
+    /// Lets this peer, which has no log, accept raft messages: those of this cluster, if its identity is known.
     pub(super) fn open_to(&self, running: &Running, cluster: Option<ClusterId>) -> Result<(), LogError> {
         let mut joins = lock_blocking(&self.joins);
         running.log.set_joins(cluster)?;

@@ -88,9 +88,8 @@ pub struct RaftConsensus {
     waits: AtomicBool,
     /// See [`LogStore::replays`]. It can have been the only member at that point of the log, so it is no candidate.
     replays: AtomicBool,
-    /// Whether this peer has only an import, and waits until a majority has made the same. It refuses Raft messages, and is
-    /// no candidate.
-    compares_import: AtomicBool,
+    /// If this peer has imported, and its cluster has no identity yet: the only members whose Raft messages it accepts.
+    importers: Mutex<Option<BTreeSet<Member>>>,
     /// The cluster that has welcomed this peer. It counts until the pinset has an identity.
     joins: Mutex<Option<ClusterId>>,
     /// Why this peer is not in a cluster yet, if it is to found one with other members.
@@ -162,7 +161,7 @@ impl RaftConsensus {
             leaves: AtomicBool::new(false),
             waits: AtomicBool::new(false),
             replays: AtomicBool::new(false),
-            compares_import: AtomicBool::new(false),
+            importers: Mutex::default(),
             joins: Mutex::default(),
             not_founded: Mutex::default(),
             foreign: Mutex::default(),

@@ -2,7 +2,6 @@
 
 use super::beginning::found;
 use super::{RaftConsensus, Running, UPKEEP};
-use crate::imports::IMPORT_INDEX;
 use crate::log::LogStore;
 use crate::machine::{Machine, SharedMachine};
 use crate::members::{CHANGES_OF_MEMBERS_MAX, Members, make_changes};
@@ -41,9 +40,9 @@ impl RaftConsensus {
         self.replays.store(replays, Ordering::SeqCst);
         let import = log.import().map_err(|e| damaged(&e))?;
         let importers = self.others(machine.mark().membership.voter_ids());
-        let unconfirmed =
-            import.filter(|_| restored.is_some_and(|id| id.index == IMPORT_INDEX) && !importers.is_empty());
-        self.compares_import.store(unconfirmed.is_some(), Ordering::SeqCst);
+        let unconfirmed = import.filter(|_| machine.cluster().is_none() && !importers.is_empty());
+        *self.importers.lock() = unconfirmed.map(|_| BTreeSet::new());
+        let former = log.former().map_err(|e| damaged(&e))?;
         let shared = SharedMachine::new(Arc::clone(&machine), Arc::clone(&log.disk));
         let engine = Engine::new(
             self.me(),
@@ -119,7 +118,7 @@ impl RaftConsensus {
         spawn("raft-format", Arc::clone(&self).switch_format());
         spawn("raft-identity", Arc::clone(&self).give_identity());
         if let Some(import) = unconfirmed {
-            spawn("raft-founding", self.compare_import(import, importers));
+            spawn("raft-founding", self.compare_import(import, former, importers));
         } else if !founded && founds {
             spawn("raft-founding", self.found_with(others.into_iter().collect()));
         } else if !founded {

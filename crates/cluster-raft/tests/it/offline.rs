@@ -150,7 +150,9 @@ async fn an_import_at_one_member_is_not_undone_by_the_cluster_that_began_with_th
     world.at(2).log_unpin(&cid(3)).await.expect("unpinned");
     world.stop(2).await;
 
-    (0..2).for_each(|_| import_for_all(&world, 2, 0..40));
+    let store: Arc<dyn Datastore> = world.peers[2].store.clone();
+    offline::clean(&*store, &*state_of(&store, Kind::Disk)).expect("cleaned");
+    import_for_all(&world, 2, 0..40);
     world.start(2).await.expect("started");
 
     assert_refused_for_its_import(&world, 2, 40).await;
@@ -161,6 +163,57 @@ async fn an_import_at_one_member_is_not_undone_by_the_cluster_that_began_with_th
         world.at(at).ready().await.expect("ready");
         assert_eq!(world.at(at).state().len(), Ok(40), "peer {at}");
     }
+    world.stop_all().await;
+}
+
+/// The member that has not imported has the longer log and the later term.
+#[tokio::test(start_paused = true)]
+async fn the_import_of_a_majority_is_not_undone_by_the_leader_of_the_cluster_before() {
+    for is_emptied in [false, true] {
+        let mut world = World::new(70, 3, Kind::Disk);
+        (0..3).for_each(|at| import_for_all(&world, at, 0..40));
+        world.start_all().await;
+        let leader = world.leader().await;
+        world.at(leader).ready().await.expect("ready");
+        world.at(leader).log_unpin(&cid(3)).await.expect("unpinned");
+        let others = [1, 2].map(|next| (leader + next) % 3);
+
+        for at in others {
+            world.stop(at).await;
+            if is_emptied {
+                world.peers[at].store = Arc::new(MemoryStore::new());
+            }
+            import_for_all(&world, at, 0..40);
+        }
+        for at in others {
+            world.start(at).await.expect("started");
+        }
+
+        for at in others {
+            world.at(at).ready().await.expect("ready");
+            world.at(at).log_pin(pin(100, "later")).await.expect("pinned");
+            assert_eq!(world.at(at).state().len(), Ok(41), "emptied: {is_emptied}");
+        }
+        assert_eq!(world.at(leader).state().len(), Ok(39));
+        world.stop_all().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_starts_late_joins_those_that_have_made_the_same_import() {
+    let mut world = World::new(71, 3, Kind::Disk);
+    (0..3).for_each(|at| import_for_all(&world, at, 0..40));
+    for at in 0..2 {
+        world.start(at).await.expect("started");
+    }
+    world.at(0).ready().await.expect("ready");
+    world.at(0).log_unpin(&cid(3)).await.expect("unpinned");
+    world.stop(1).await;
+
+    world.start(2).await.expect("started");
+
+    world.at(2).ready().await.expect("ready");
+    assert_eq!(world.at(2).state().len(), Ok(39));
     world.stop_all().await;
 }
 
