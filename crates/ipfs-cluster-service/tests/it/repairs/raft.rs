@@ -20,7 +20,7 @@ fn damage_the_log(cluster: &Cluster, at: usize) {
 
 /// Steps 3 and 4 for a lost majority.
 fn begin_again(cluster: &mut Cluster, first: usize, others: &[usize]) {
-    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 5);
+    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 6);
     cluster.run(first, &repair.step(3, "ipfs-cluster-service state import --alone pins.json"));
     cluster.start(first, repair.step(3, "ipfs-cluster-service daemon"));
     for &at in others {
@@ -50,7 +50,7 @@ fn proc_a_damaged_member_joins_again() {
 #[test]
 fn proc_a_pin_that_only_two_damaged_members_have_is_kept() {
     let (mut cluster, repair) =
-        (Cluster::empty("raft", 3), Procedure::of("operations/recovery.md", "Several members are damaged", 4));
+        (Cluster::empty("raft", 3), Procedure::of("operations/recovery.md", "Several members are damaged", 3));
     (1..3 * FILES_OF_A_PEER).for_each(|number| cluster.add(vec![2 - number % 3]));
     cluster.wait_until_pinned();
     cluster.stop(0);
@@ -70,10 +70,10 @@ fn proc_a_pin_that_only_two_damaged_members_have_is_kept() {
     let exports = [0, 1, 2].map(|at| fs::read_to_string(cluster.folder(at).join("pins.json")).expect("read"));
     assert_eq!(exports.each_ref().map(|export| cluster.files.len() - export.lines().count()), [1, 2, 2]);
     begin_again(&mut cluster, 0, &[1, 2]);
-    let missing: Vec<_> = exports[1].lines().filter(|line| !exports[0].contains(line)).collect();
-    fs::write(cluster.folder(0).join("pins.json"), missing.join("\n")).expect("written");
+    fs::write(cluster.folder(0).join("pins.json"), &exports[1]).expect("written");
     can_choose(cluster.peer(0), 3);
-    cluster.run(0, &repair.step(4, "ipfs-cluster-ctl pin add -f pins.json"));
+    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 6);
+    cluster.run(0, &repair.step(6, "ipfs-cluster-ctl pin add --extend -f pins.json"));
 
     cluster.read_everything();
 }
@@ -81,7 +81,7 @@ fn proc_a_pin_that_only_two_damaged_members_have_is_kept() {
 #[test]
 fn proc_the_last_member_continues_with_a_new_one() {
     let mut cluster = Cluster::filled("raft", 2, 2);
-    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 5);
+    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 6);
     cluster.kill(0);
 
     cluster.stop_all();
