@@ -259,6 +259,14 @@ impl Offline {
                 offline::import(&*self.store, pins, sorted, author)?
             }
             Some(raft) => {
+                let left_out = self.pinset().map(|pinset| &pinset.cluster().members - members).unwrap_or_default();
+                if !left_out.is_empty() {
+                    tracing::warn!(
+                        ?members,
+                        ?left_out,
+                        "the import begins a new cluster without some of the members: let them join it after `state cleanup`"
+                    );
+                }
                 self.back_up_best_effort(raft);
                 // The import can be an export of that part.
                 if raft.backups.0.join(PARTIAL_BACKUP).try_exists()? {

@@ -35,6 +35,12 @@ impl ClusterId {
     }
 }
 
+impl From<ClusterId> for u64 {
+    fn from(cluster: ClusterId) -> Self {
+        cluster.0
+    }
+}
+
 /// The group that gives a cluster its identity.
 pub(crate) fn naming_group() -> Group {
     Group { from: Member::default(), number: random().max(1), changes: Bytes::new() }

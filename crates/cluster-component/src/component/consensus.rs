@@ -239,6 +239,11 @@ pub trait Consensus: Component {
         false
     }
 
+    /// The identity of this peer's cluster, if the consensus has one. A member whose pings name another one counts as missing.
+    fn cluster_id(&self) -> Option<u64> {
+        None
+    }
+
     /// The bytes that its datastore takes on disk. It may wait for the disk.
     fn disk_bytes(&self) -> u64 {
         0

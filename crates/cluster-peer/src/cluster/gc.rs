@@ -47,6 +47,7 @@ impl MainCluster {
     }
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
+        self.health.check_not_foreign(&peer)?;
         let is_reference = self.health.is_reference(peer).await?;
         let needing = match is_reference {
             true => self.depending_on_reference(peer).await?.first().map(|pin| ("a Go peer", *pin)),

@@ -92,8 +92,10 @@ impl MainCluster {
         let drain =
             PingNotes { draining: self.own_drain.is_on(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
         let ipfs_down = self.daemon_is_down.load(Ordering::Relaxed);
+        let consensus = &self.parts.consensus;
+        let follower = self.config.follower_mode;
         let notes =
-            Notes { drain, follower: self.config.follower_mode, ipfs_down, raft: self.parts.consensus.key() == "raft" };
+            Notes { drain, follower, ipfs_down, raft: consensus.key() == "raft", cluster: consensus.cluster_id() };
         let ping = self.ping_of(self.parts.rpc.me(), notes.with(value));
         if let Err(error) = self.parts.monitor.publish(ping).await {
             tracing::warn!(%error, "the ping could not be published");

@@ -154,7 +154,11 @@ impl MainCluster {
 
     fn verify_at(&self, peer: PeerId, cids: Vec<Cid>) -> PageStream<CopyCheck, ClusterError> {
         let (name, only) = (self.roster.name_of(&peer), cids.first().copied().filter(|_| cids.len() == 1));
-        let pages = self.parts.rpc.stream::<TrackerRpc::Verify>(Target::Peer(peer), cids).map(move |page| {
+        let pages = match self.health.check_not_foreign(&peer) {
+            Ok(()) => self.parts.rpc.stream::<TrackerRpc::Verify>(Target::Peer(peer), cids),
+            Err(error) => stream::iter([Err(error.into())]).boxed(),
+        };
+        let pages = pages.map(move |page| {
             let mut reports = page.unwrap_or_else(|error| {
                 let mut failed = CopyCheck::new(peer, only, CheckResult::Failed);
                 failed.error = format!("cannot check the copies of this peer: {error}");

@@ -37,7 +37,9 @@ impl Health {
         }
         for (peer, member) in peers.iter().filter_map(|member| Some((member.peer?, member))) {
             let name = self.title(&peer);
-            if member.state == Presence::Missing {
+            if let Err(error) = self.check_not_foreign(&peer) {
+                add(ProblemKind::MemberMissing, error.to_string());
+            } else if member.state == Presence::Missing {
                 let advice = "start it again, or remove it with `ipfs-cluster-ctl peers rm`";
                 add(ProblemKind::MemberMissing, format!("{name} is missing: {advice}"));
             } else if self.rpc.is_silent(&peer) && self.matters(&peer)? {
@@ -60,6 +62,18 @@ impl Health {
         }
         problems.extend(self.roster.quorum().await?.problem().map(|text| Problem::new(ProblemKind::NoMajority, text)));
         Ok(problems)
+    }
+
+    /// Fails for a member that runs in another cluster. It answers calls, but from the pinset of that one.
+    pub(crate) fn check_not_foreign(&self, peer: &PeerId) -> Result<(), ClusterError> {
+        if !self.roster.foreign().contains(peer) {
+            return Ok(());
+        }
+        Err(ClusterError::Invalid(format!(
+            "{} is in another cluster now: run `state export`, `state cleanup` and `daemon --bootstrap` there, and collect no \
+             garbage there before, or remove it with `ipfs-cluster-ctl peers rm`",
+            self.title(peer)
+        )))
     }
 
     /// Says what to do about a peer that has a different pinset.

@@ -18,6 +18,9 @@ pub(crate) struct Notes {
     /// Whether the peer uses raft. With crdt, every other peer that sends pings is a member.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) raft: bool,
+    /// The identity of its cluster. Clusters with the same secret hear the pings of each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -55,6 +58,10 @@ impl Heard {
         let Both { value, notes } = serde_json::from_str(&text).unwrap_or_default();
         Self { text, name: value.peer_name, daemon: value.ipfs_id, notes }
     }
+
+    pub(super) fn is_of_other_than(&self, cluster: u64) -> bool {
+        self.notes.cluster.is_some_and(|named| named != cluster)
+    }
 }
 
 #[cfg(test)]
@@ -64,8 +71,13 @@ mod tests {
     #[test]
     fn earlier_versions_read_a_ping_with_all_notes() {
         let value = PingValue { peer_name: "one".into(), ipfs_id: Some(PeerId::random()), ..PingValue::default() };
-        let notes =
-            Notes { drain: PingNotes { draining: true, left: false }, follower: true, ipfs_down: true, raft: true };
+        let notes = Notes {
+            drain: PingNotes { draining: true, left: false },
+            follower: true,
+            ipfs_down: true,
+            raft: true,
+            cluster: Some(u64::MAX),
+        };
 
         let heard = Heard::of(notes.with(&value));
 

@@ -196,8 +196,22 @@ impl Roster {
         self.store.sync()
     }
 
-    /// The valid pings.
+    /// The valid pings of this cluster.
     fn pings(&self) -> BTreeMap<PeerId, Arc<Heard>> {
+        let mut pings = self.all_pings();
+        if let Some(own) = self.consensus.cluster_id() {
+            pings.retain(|_, ping| !ping.is_of_other_than(own));
+        }
+        pings
+    }
+
+    /// The peers whose pings come from another cluster. A member can have begun one by an import or a cleanup.
+    pub(crate) fn foreign(&self) -> BTreeSet<PeerId> {
+        let Some(own) = self.consensus.cluster_id() else { return BTreeSet::new() };
+        self.all_pings().into_iter().filter(|(_, ping)| ping.is_of_other_than(own)).map(|(peer, _)| peer).collect()
+    }
+
+    fn all_pings(&self) -> BTreeMap<PeerId, Arc<Heard>> {
         let (latest, mut pings) = (self.monitor.latest("ping"), self.pings.lock());
         pings.retain(|peer, ping| latest.get(peer).is_some_and(|latest| latest.value == ping.text));
         for (peer, ping) in latest {
@@ -208,7 +222,7 @@ impl Roster {
 
     /// The members that send pings, and this peer. (With raft, a peer stays a member while it does not run.)
     pub(crate) async fn present(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let there = self.monitor.senders("ping");
+        let there = &self.monitor.senders("ping") - &self.foreign();
         let mut members = self.consensus.peers().await?;
         members.retain(|peer| *peer == self.me || there.contains(peer));
         Ok(members)

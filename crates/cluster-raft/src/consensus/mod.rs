@@ -276,7 +276,11 @@ impl RaftConsensus {
             Err(error) => Err(error),
             // A peer that is added again after it has lost its data has first replayed its earlier membership.
             Ok(()) => self.until_voter(running).await,
-        }
+        }?;
+        // The first ping of this peer names its cluster. A new one gets its identity in a moment, unless an early build leads it.
+        let mut metrics = running.engine.metrics();
+        drop(in_time(UPKEEP, metrics.wait_for(|_| running.machine.cluster().is_some())).await);
+        Ok(())
     }
 
     /// Waits until this peer has applied a membership in which it votes. While a change is not complete, the earlier
@@ -382,6 +386,10 @@ impl Consensus for RaftConsensus {
 
     fn is_catching_up(&self) -> bool {
         self.waits.load(Ordering::SeqCst) || self.replays.load(Ordering::SeqCst)
+    }
+
+    fn cluster_id(&self) -> Option<u64> {
+        self.cluster(&self.running().ok()?).map(u64::from)
     }
 
     async fn ready(&self) -> Result<(), ConsensusError> {

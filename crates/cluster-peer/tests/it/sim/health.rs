@@ -2,12 +2,13 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, name_of, setup};
-use cluster_component::component::{Copies as _, Members as _, Pins as _, PinsetChange, Reports as _, State as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, PinsetChange, Reports as _, State};
 use cluster_component::ports::sleep;
 use cluster_peer::state::dsstate::DsState;
 use cluster_testkit::disk::DiskFault;
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::problem::ProblemKind;
+use cluster_types::store::Datastore;
 use cluster_types::{Condition, DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
 use std::collections::BTreeSet;
@@ -245,6 +246,45 @@ fn a_member_that_can_lack_changes_fails_a_check_of_all_its_pins() {
 
     let is_behind = |it: &CopyCheck| it.peer == cluster.id(0) && it.error.contains("not received all its changes");
     assert!(reports.iter().any(is_behind), "{reports:?}");
+}
+
+#[test]
+fn a_member_that_has_begun_another_cluster_is_missing_and_gets_neither_pins_nor_collections() {
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(super::raft::founded_by(3)), ..setup(1, 1) });
+    let foreign = cluster.id(2);
+    cluster.change(2, Peer::stop);
+    let store: Arc<dyn Datastore> = cluster.peers[2].store.clone();
+    let state: Arc<dyn State> = Arc::new(DsState::open(Arc::clone(&store)).expect("a pinset"));
+    let mut no_pins = std::iter::empty::<Result<Pin, _>>();
+    cluster_raft::offline::import(&store, &state, &[foreign].into(), &mut no_pins).expect("imported");
+    cluster.change(2, Peer::start);
+    cluster.run(8);
+
+    let is_named = |text: &String| text.contains("is in another cluster now");
+    assert!(cluster.ask(0, |c| c.health()).expect("a report").problems.iter().any(is_named));
+    assert_ne!(cluster.pin_at(0, 1, foreign).allocations, [foreign]);
+    let reports = cluster.ask(0, |c| c.verify(None).try_concat()).expect("reports");
+    assert!(reports.iter().any(|report| is_named(&report.error)));
+    assert!(is_named(
+        &cluster.ask(0, |c| async move { c.repo_gc().await }).expect("collected").peer_map[&foreign].error
+    ));
+}
+
+#[test]
+fn a_pin_without_replication_factors_fails_its_check_until_it_gets_a_holder() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let results = || {
+        let reports = cluster.ask(0, |c| c.verify(Some(cid(1))).try_concat()).expect("reports");
+        Vec::from_iter(reports.iter().map(|it| it.result).filter(|result| *result != CheckResult::Progress))
+    };
+    let consensus = cluster.peers[0].consensus();
+    cluster
+        .ask(0, |_| async move { consensus.log_pin(Pin::new(cid(1), PinOptions::default())).await })
+        .expect("logged");
+
+    assert_eq!(results(), [CheckResult::Missing]);
+    cluster.run(120);
+    assert_eq!(results(), [CheckResult::Whole]);
 }
 
 #[test]
