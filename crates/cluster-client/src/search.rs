@@ -36,7 +36,7 @@ impl Client {
     /// As there. If the peer can have missed changes, the code is 500 or more, or the error is [`ClientError::Unsupported`].
     pub async fn search_current(&self, parameters: &[(String, String)]) -> Result<Page<Pin>, ClientError> {
         let response = self.ask_for_page("/allocations?count=false&current=true", parameters).await?;
-        if response.headers().contains_key("x-current") {
+        if !response.status().is_success() || response.headers().contains_key("x-current") {
             return page_of(response).await;
         }
         drop(response);

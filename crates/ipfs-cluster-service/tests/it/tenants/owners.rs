@@ -148,4 +148,5 @@ fn proc_an_import_at_a_peer_without_a_leader_does_not_confirm_the_pins_that_it_s
 
     let alone = import();
     assert!(alone.code == 1 && alone.stderr.contains("still has its existing pins"), "{alone:?}");
+    assert!(!alone.stderr.contains("earlier version"), "{alone:?}");
 }
