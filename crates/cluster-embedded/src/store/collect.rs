@@ -68,12 +68,16 @@ impl Blockstore {
         self.index_unindexed()?;
         let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let before = self.bytes();
+        let with_garbage = self.with_garbage(&live_bytes);
         let if_worth = |number, size: u64| {
             let live = live_bytes.get(&number).copied().unwrap_or(0);
             (size.saturating_sub(live) > size / GARBAGE_PART).then_some(live)
         };
         if let Err(error) = self.compact(if_worth, &mut collected.failures) {
             collected.failures.push(format!("cannot reclaim all space: {error}"));
+        }
+        if let Err(error) = self.exclude_from_recovery(&with_garbage) {
+            collected.failures.push(format!("removed blocks can return at the next start: {error}"));
         }
         self.advance_generations();
         collected.freed_bytes = before.saturating_sub(self.bytes());
@@ -116,10 +120,9 @@ impl Blockstore {
         let _one_at_a_time = self.collecting.lock();
         let mut failures = Vec::new();
         let live_bytes = self.bytes_by_segment(Ok)?;
-        let if_any_garbage = |number, size: u64| {
-            let live = live_bytes.get(&number).copied().unwrap_or(0);
-            (size > live + MAGIC.len() as u64).then_some(live)
-        };
+        let with_garbage = self.with_garbage(&live_bytes);
+        let if_any_garbage =
+            |number, _| with_garbage.contains(&number).then(|| live_bytes.get(&number).copied().unwrap_or(0));
         let compacted = self.compact(if_any_garbage, &mut failures);
         self.advance_generations();
         match compacted.err().map(|error| error.to_string()).or(failures.pop()) {
@@ -128,6 +131,34 @@ impl Blockstore {
             ))),
             None => Ok(removed),
         }
+    }
+
+    /// The segments that have more than these bytes of records.
+    fn with_garbage(&self, live_bytes: &BTreeMap<u32, u64>) -> BTreeSet<u32> {
+        let has_garbage = |number, size: u64| size > live_bytes.get(&number).copied().unwrap_or(0) + MAGIC.len() as u64;
+        lock(&self.log)
+            .sizes()
+            .iter()
+            .filter(|(number, size)| has_garbage(**number, **size))
+            .map(|(number, _)| *number)
+            .collect()
+    }
+
+    /// Moves the checkpoint behind those of these segments that are left. A start gives a row to every record from there on.
+    fn exclude_from_recovery(&self, segments: &BTreeSet<u32>) -> Result<(), BlockError> {
+        let checkpoint = self.index.checkpoint()?;
+        let last = {
+            let mut log = lock(&self.log);
+            let Some(last) = segments.range(checkpoint..).rfind(|number| log.sizes().contains_key(number)) else {
+                return Ok(());
+            };
+            if log.sizes().last_key_value().is_some_and(|(number, _)| number == last) {
+                log.seal();
+            }
+            *last
+        };
+        self.sync()?;
+        self.advance_checkpoint(last + 1)
     }
 
     /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of

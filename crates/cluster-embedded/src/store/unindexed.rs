@@ -17,7 +17,7 @@ impl Blockstore {
     /// Moves the checkpoint, unless blocks wait for their rows: a start finds those only from the checkpoint on.
     pub(super) fn advance_checkpoint(&self, segment: u32) -> Result<(), BlockError> {
         if self.unindexed.lock().is_empty() {
-            self.index.set_checkpoint(segment)?;
+            self.index.set_checkpoint(segment.max(self.index.checkpoint()?))?;
         }
         Ok(())
     }

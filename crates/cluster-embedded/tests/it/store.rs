@@ -542,6 +542,26 @@ fn blocks_behind_removed_segments_survive_a_crash() {
 }
 
 #[test]
+fn collected_blocks_do_not_return_at_a_start_if_their_segment_was_not_worth_a_rewrite() {
+    let folder = tempfile::tempdir().expect("temp folder");
+    let index = Arc::new(MemoryStore::new());
+    let [(root, kept), (garbage, small), (_, later)] =
+        [(1, 200_000), (2, 10), (3, 10)].map(|(seed, size)| blocks(seed, size));
+    let store = open(folder.path(), &index);
+    put(&store, &[kept.clone(), small].concat());
+    store.collect(|add| add(Root::Pinned(root, None))).expect("collected");
+    assert!(first_segment(folder.path()).exists());
+    store.close().expect("closed");
+    drop(store);
+
+    put(&open(folder.path(), &index), &later);
+    let store = open(folder.path(), &Arc::new(index.crash()));
+
+    assert_eq!(store.get(&garbage).expect("read"), None);
+    assert!(has_all(&store, &kept) && has_all(&store, &later));
+}
+
+#[test]
 fn blocks_below_a_root_that_is_being_fetched_are_kept() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
