@@ -1,7 +1,7 @@
 //! Compares the roots of sharded content with the requests for their parts. It reads the whole pinset, and every list
 //! of shards.
 
-use super::Sharding;
+use super::{LISTED_AGAIN_WITHIN, LISTED_WITHIN, Sharding, shards_in};
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
@@ -56,7 +56,11 @@ impl Sharding {
         }
         let (wholes, parts) = self.find_sharded().await?;
         let mut findings = Findings::default();
-        let read = |whole: Whole| async move { (whole, self.shards_in(&whole.list).await) };
+        let last = &Arc::clone(&self.findings.lock());
+        let read = |whole: Whole| async move {
+            let within = if last.unread.contains_key(&whole.root) { LISTED_AGAIN_WITHIN } else { LISTED_WITHIN };
+            (whole, shards_in(&*self.connector, &*self.clock, &whole.list, within).await)
+        };
         let mut lists = stream::iter(wholes).map(read).buffered(LISTS_AT_ONCE);
         loop {
             let begun = self.clock.now().mono;

@@ -35,7 +35,9 @@ impl Forms<'_> {
         let Some(whole) = Whole::of(&root) else {
             return Ok(root.max_depth == 0 || self.are_confirmed(vec![root], &take).await);
         };
-        let Ok(shards) = shards_in(self.connector, self.clock, &whole.list).await else { return Ok(false) };
+        let Ok(shards) = shards_in(self.connector, self.clock, &whole.list, super::LISTED_WITHIN).await else {
+            return Ok(false);
+        };
         for shards in shards.chunks(SHARDS_AT_ONCE) {
             let pins = blocking(|| shards.iter().map(|shard| self.state.get(shard)).collect::<Result<Option<_>, _>>())?;
             let Some(pins) = pins.filter(|pins: &Vec<Pin>| pins.iter().all(|pin| keeps_part(&whole.list, pin))) else {

@@ -27,6 +27,10 @@ use tokio::sync::Notify;
 /// How long the daemon can search for the list of the shards. Every peer should have it.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
+/// The same in an audit, for a list that the last one could not read. A collection makes many audits, and the tracker keeps
+/// fetching the list.
+const LISTED_AGAIN_WITHIN: Duration = Duration::from_secs(1);
+
 /// The codec of the CIDs of parts.
 const DAG_CBOR: u64 = 0x71;
 
@@ -105,7 +109,7 @@ impl Sharding {
 
     /// Returns the shards that a cluster DAG lists.
     pub(crate) async fn shards_in(&self, list: &Cid) -> Result<Vec<Cid>, ClusterError> {
-        shards_in(&*self.connector, &*self.clock, list).await
+        shards_in(&*self.connector, &*self.clock, list, LISTED_WITHIN).await
     }
 
     pub(crate) fn forms(&self) -> Forms<'_> {
@@ -154,8 +158,13 @@ impl Sharding {
 }
 
 /// Returns the shards that a cluster DAG lists.
-async fn shards_in(connector: &dyn IpfsConnector, clock: &dyn Clock, list: &Cid) -> Result<Vec<Cid>, ClusterError> {
-    let cause = match in_time(clock, LISTED_WITHIN, connector.block_get(list)).await {
+async fn shards_in(
+    connector: &dyn IpfsConnector,
+    clock: &dyn Clock,
+    list: &Cid,
+    within: Duration,
+) -> Result<Vec<Cid>, ClusterError> {
+    let cause = match in_time(clock, within, connector.block_get(list)).await {
         Some(Ok(data)) => match dag::shard::links(&dag::Block { cid: **list, data }) {
             Ok(shards) if shards.len() <= dag::shard::LINKS_MAX => {
                 return Ok(shards.into_iter().map(Cid).collect());
