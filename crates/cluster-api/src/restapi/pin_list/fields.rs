@@ -68,6 +68,10 @@ pub(super) fn interpret(
     notes: &mut Notes,
 ) -> Result<Option<(Content, Pairs)>, String> {
     let key = content_column(pairs.iter().map(|(name, _)| name)).filter(|key| !first(&pairs, key).is_empty());
+    if key.is_none() && pairs.iter().map(|(name, _)| name).eq(["record", "value"]) {
+        notes.count("records of a raft backup were skipped, because only `state import` reads them", 1);
+        return Ok(None);
+    }
     let key = key.ok_or("the line has no CID")?;
     let content = values::content(first(&pairs, key))?;
     let [kind, status] = ["type", "status"].map(|name| first(&pairs, name).to_ascii_lowercase());

@@ -59,6 +59,11 @@ fn every_form_of_a_list_gives_the_same_pin() {
 }
 
 #[test]
+fn the_records_of_a_raft_backup_are_skipped() {
+    check("{\"record\":\"user/ann\",\"value\":\"e30=\"}\n{\"cid\":\"@\"}", &["2 @", "records of a raft backup…: 1"]);
+}
+
+#[test]
 fn kubos_types_keep_their_meaning() {
     for list in [
         "@ direct\n@ indirect through @\n@ recursive a, cid",
