@@ -384,6 +384,23 @@ mod tests {
     }
 
     #[test]
+    fn only_its_own_keys_make_a_request_direct() {
+        let request = |owner, keys| format!(r#"{{"owner":"user:{owner}","pin":{{"cid":"@"{keys}}}}}"#);
+        let [ann, bob] = [request("ann", r#","max_depth":0"#), request("bob", "")];
+        for (keys, max_depth) in [
+            (r#""metadata":{"max_depth":"3"}"#.to_owned(), -1),
+            (format!(r#""max_depth":0,"requests":[{bob}]"#), -1),
+            (format!(r#""requests":[{ann},{bob}]"#), -1),
+            (format!(r#""mode":"recursive","requests":[{ann}]"#), 0),
+            (r#""type":"shard-pin""#.to_owned(), 1),
+        ] {
+            let line = format!(r#"{{"cid":"@",{keys}}}"#).replace('@', &cid(0).to_string());
+
+            assert_eq!(rows(&line).expect("read")[0].1.max_depth, max_depth, "{keys}");
+        }
+    }
+
+    #[test]
     fn an_invalid_pin_is_reported_with_its_number_and_line() {
         let fault = |input: &str| rows(input).expect_err("refused").to_string();
 

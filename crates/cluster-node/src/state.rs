@@ -262,8 +262,7 @@ impl Offline {
                 let left_out = self.pinset().map(|pinset| &pinset.cluster().members - members).unwrap_or_default();
                 if !left_out.is_empty() {
                     tracing::warn!(
-                        ?members,
-                        ?left_out,
+                        left_out = Vec::from_iter(left_out.iter().map(PeerId::to_string)).join(", "),
                         "the import begins a new cluster without some of the members: let them join it after `state cleanup`"
                     );
                 }

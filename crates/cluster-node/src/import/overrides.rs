@@ -1,7 +1,7 @@
 //! The options of an import that replace the copies of all its pins.
 
 use cluster_core::pinset::{DefaultFactors, check_factors};
-use cluster_types::{PeerId, Pin, PinType, StateEntry, peer_id};
+use cluster_types::{PeerId, Pin, StateEntry, peer_id};
 
 /// Values that replace those of the imported pins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -26,7 +26,7 @@ impl Overrides {
         }
     }
 
-    /// Gives these factors to the pins that have none, as a `pin add` does.
+    /// Gives these factors to the pins that have none, as a `pin add` does, and corrects invalid ones.
     #[must_use]
     pub fn with_defaults(self, defaults: DefaultFactors) -> Self {
         Self { defaults: Some(defaults), ..self }
@@ -50,9 +50,9 @@ impl Overrides {
     /// If the two factors do not fit together, both become the given minimum, or else the given maximum.
     fn set_factors(&self, pin: &mut Pin) {
         let options = &mut pin.options;
-        if let Some(defaults) = self.defaults.filter(|_| pin.kind == PinType::Data) {
+        if let Some(defaults) = self.defaults {
             (options.replication_factor_min, options.replication_factor_max) =
-                defaults.complete(options.replication_factor_min, options.replication_factor_max);
+                valid_factors(options.replication_factor_min, options.replication_factor_max, defaults);
         }
         let Some(given) = self.min.or(self.max) else { return };
         let min = self.min.unwrap_or(options.replication_factor_min);
@@ -60,6 +60,15 @@ impl Overrides {
         let fits = check_factors(min, max).is_ok();
         options.replication_factor_min = if fits { min } else { given };
         options.replication_factor_max = if fits { max } else { given };
+    }
+}
+
+/// A pin with invalid factors would have no holder. The reference writes some, so they get the reading with the most copies.
+fn valid_factors(min: i32, max: i32, defaults: DefaultFactors) -> (i32, i32) {
+    let [min, max] = [min, max].map(|factor| if factor < -1 { 0 } else { factor });
+    match defaults.complete(min, max) {
+        (-1, _) | (_, -1) => (-1, -1),
+        (min, max) => (min, max.max(min)),
     }
 }
 
@@ -75,6 +84,16 @@ mod tests {
         Overrides::new(given.0, given.1, &[]).apply(&mut entry);
         let pin = entry.into_pin().expect("a pin");
         (pin.options.replication_factor_min, pin.options.replication_factor_max)
+    }
+
+    #[test]
+    fn invalid_factors_become_valid_ones_with_no_fewer_copies() {
+        let valid = |(min, max)| valid_factors(min, max, DefaultFactors { min: 2, max: 3 });
+
+        assert_eq!(
+            [(-1, 1), (1, -1), (-2, -2), (3, 1), (1, 2)].map(valid),
+            [(-1, -1), (-1, -1), (2, 3), (3, 3), (1, 2)]
+        );
     }
 
     #[test]

@@ -5,8 +5,10 @@ pub mod fuzzing;
 
 use crate::state::OfflineError;
 use cluster_component::text::{json_problem, newlines, utf8_or_windows};
-use cluster_types::{Pin, PinType, StateEntry};
+use cluster_types::{Pin, PinMode, PinType, StateEntry};
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use std::cell::LazyCell;
 use std::io::Read;
 
 /// How many bytes of the input are read at a time.
@@ -105,7 +107,7 @@ impl<R: Read> PinReader<R> {
             Err((true, _)) => Err(self.invalid(at, &format!("it is larger than {PIN_BYTES_MAX} bytes"))),
             Err((false, error)) => {
                 // Skipping has less exact errors.
-                let exact = first::<serde_json::Value>(text).err().filter(|_| error.is_syntax());
+                let exact = first::<Value>(text).err().filter(|_| error.is_syntax());
                 Err(self.error(json_problem(text, self.lines_before(at), &exact.unwrap_or(error))))
             }
         }
@@ -129,21 +131,32 @@ fn with_requests(pin: Pin, text: &[u8]) -> serde_json::Result<StateEntry> {
     let text = utf8_or_windows(text);
     let mut entry = if text.contains("\"requests\"") { serde_json::from_str(&text)? } else { pin.into() };
     match &mut entry {
-        StateEntry::Pin(pin) => complete(pin, &text),
-        StateEntry::Requests(requests) => requests.by_owner.values_mut().for_each(|pin| complete(pin, &text)),
+        StateEntry::Pin(pin) => complete(pin, || serde_json::from_str(&text).ok()),
+        StateEntry::Requests(requests) => {
+            let line = LazyCell::new(|| serde_json::from_str::<Value>(&text).unwrap_or_default());
+            for (owner, pin) in &mut requests.by_owner {
+                let is_own = |request: &&Value| request["owner"].as_str().unwrap_or_default() == owner.as_str();
+                complete(pin, || Some(line["requests"].as_array()?.iter().rfind(is_own)?["pin"].clone()));
+            }
+        }
         StateEntry::Record(..) => {}
     }
     Ok(entry)
 }
 
-/// A line without `type` is an ordinary pin. Only the depth is stored, so it follows the mode, unless the line has it alone.
-fn complete(pin: &mut Pin, text: &str) {
+/// Gives a pin the type and the depth that its `json` lacks. Only the depth is stored, and its default would keep one block.
+fn complete(pin: &mut Pin, json: impl FnOnce() -> Option<Value>) {
     if pin.kind == PinType::Bad {
         pin.kind = PinType::Data;
     }
-    if pin.kind == PinType::Data && pin.max_depth == 0 && (text.contains("\"mode\"") || !text.contains("\"max_depth\""))
-    {
-        pin.max_depth = pin.options.mode.max_depth();
+    let has_only_depth = |json: Value| json["max_depth"] == 0 && json["mode"].is_null();
+    match pin.kind {
+        _ if pin.max_depth != 0 => {}
+        PinType::Shard => pin.max_depth = 1,
+        PinType::Data if pin.options.mode == PinMode::Recursive && !json().is_some_and(has_only_depth) => {
+            pin.max_depth = -1
+        }
+        _ => {}
     }
 }
 

@@ -111,5 +111,5 @@ impl Planner {
 
 /// Whether a pin has fewer allocations than its minimum.
 pub(crate) fn is_unplaced(minimum: i32, allocations: &[PeerId]) -> bool {
-    minimum >= 0 && allocations.len() < cluster_types::copies::needed(minimum)
+    minimum != -1 && allocations.len() < cluster_types::copies::needed(minimum)
 }

@@ -76,8 +76,8 @@ impl<'a> Pass<'a> {
 
     /// Peers that did not answer are used only if the pin cannot do without them.
     fn plan(&self, pin: &Pin, goal: Goal, bytes: u64, copies: &BTreeMap<PeerId, Held>) -> Result<Plan, ClusterError> {
-        // An import by an earlier build can have left the factors at 0.
-        let count = |factor: i32| if factor < 0 { 0 } else { cluster_types::copies::needed(factor) };
+        // An import by an earlier build can have left invalid factors.
+        let count = |factor: i32| if pin.is_everywhere() { 0 } else { cluster_types::copies::needed(factor) };
         let wanted = (count(pin.options.replication_factor_min), count(pin.options.replication_factor_max));
         let among = |order: &[PeerId]| {
             let case = Case { allocations: &pin.allocations, wanted, bytes, copies, order };
