@@ -88,6 +88,13 @@ pub fn repinned_root(existing: &Pin, request: &Pin, purpose: Purpose) -> Option<
     (is_plain && names_copies(request)).then(|| sharded::root(existing.cid, list, &options))
 }
 
+/// Whether a request for this purpose is set also if too few peers can hold it. It keeps or brings back content, and that
+/// matters most when peers are lost.
+#[must_use]
+pub fn takes_any_peers(purpose: Purpose) -> bool {
+    matches!(purpose, Purpose::Missing | Purpose::Extend)
+}
+
 /// Whether a client has chosen the copies, and not left them to the defaults.
 #[must_use]
 pub fn names_copies(pin: &Pin) -> bool {

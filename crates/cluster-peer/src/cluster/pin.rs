@@ -109,7 +109,7 @@ impl MainCluster {
             return Box::pin(async {
                 let root = self.checked(&Owner::SHARED, root, existing.as_ref(), now).await?;
                 let root = self.checked_root(root, None).await?;
-                self.check_copies(&root).await?;
+                self.check_copies_for(purpose, &root).await?;
                 Ok(Change::shared(root.pin.clone(), Logged::Root(Box::new(root))))
             })
             .await;

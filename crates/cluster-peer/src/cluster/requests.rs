@@ -8,7 +8,7 @@ use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow;
-use cluster_core::pinset::requests::{self, names_copies, with_holders};
+use cluster_core::pinset::requests::{self, names_copies, takes_any_peers, with_holders};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
@@ -154,7 +154,7 @@ impl MainCluster {
         }
         after.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), ..pin.clone() });
         requests::check_size(&after).map_err(invalid)?;
-        after.allocations = self.allocate_with(&pin, before, &after).await?;
+        after.allocations = self.allocate_for(purpose, &pin, before, &after).await?;
         Ok(after)
     }
 
@@ -203,6 +203,30 @@ impl MainCluster {
             pin.options.pin_update = self.still_replaced(existing).await?;
         }
         Ok(pin)
+    }
+
+    /// As [`allocate_with`](Self::allocate_with), unless the request [takes any peers](takes_any_peers).
+    pub(super) async fn allocate_for(
+        &self,
+        purpose: Purpose,
+        request: &Pin,
+        before: &Requests,
+        after: &Requests,
+    ) -> Result<Vec<PeerId>, ClusterError> {
+        match self.allocate_with(request, before, after).await {
+            Err(ClusterError::Allocation(_)) if takes_any_peers(purpose) => self.allocate_any(request, before).await,
+            chosen => chosen,
+        }
+    }
+
+    /// The holders that a CID has, or else as many peers as there are for a request. The planner adds the others when it can.
+    pub(super) async fn allocate_any(&self, request: &Pin, before: &Requests) -> Result<Vec<PeerId>, ClusterError> {
+        if !before.allocations.is_empty() {
+            return Ok(before.allocations.clone());
+        }
+        let mut request = request.clone();
+        request.options.replication_factor_min = 1;
+        self.allocate(&request, None).await
     }
 
     /// The allocations of a CID after a new request. Those of the request itself are where its blocks are.

@@ -154,3 +154,15 @@ fn proc_a_line_of_a_root_does_not_hide_the_failure_of_another_one() {
         assert!(results.contains("not enough peers"), "{results}");
     }
 }
+
+#[test]
+fn proc_a_list_that_extends_pins_adds_one_with_too_few_peers_and_says_so() {
+    let home = tempfile::tempdir().unwrap();
+    embedded::init(home.path());
+    let peer = Peer::start(home.path());
+
+    let results = ask(&peer, "POST /pins?extend=true&replication=2", "bafkqaaa").1;
+
+    assert!(results.contains("it is pinned, but there are not enough peers for more than 1 of its 2"), "{results}");
+    assert!(peer.ctl(&["pin", "ls"]).stdout.contains("bafkqaaa"));
+}

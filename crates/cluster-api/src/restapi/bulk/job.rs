@@ -108,6 +108,27 @@ impl Job {
     }
 
     async fn pin(&self, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
+        self.set_requests(line, cid, pairs).await?;
+        if self.purpose == Purpose::Extend { self.check_allocated(cid).await } else { Ok(()) }
+    }
+
+    /// An extension is made also if there are too few peers. Its client must still learn that.
+    async fn check_allocated(&self, cid: Cid) -> Result<(), String> {
+        let pin = match self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
+            Err(error) if error.is_not_pinned() => return Ok(()),
+            pin => pin.map_err(|error| error.message)?,
+        };
+        let allocated = pin.allocations.len();
+        match usize::try_from(pin.options.replication_factor_min) {
+            Ok(minimum) if pin.kind != PinType::Meta && allocated < minimum => Err(format!(
+                "it is pinned, but there are not enough peers for more than {allocated} of its {minimum} copies: add peers, or \
+                 ask for fewer copies with `pin set`"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn set_requests(&self, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data

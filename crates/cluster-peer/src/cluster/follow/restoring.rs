@@ -160,7 +160,7 @@ impl MainCluster {
         let Some(most) = most.cloned() else { return Err(failure.unwrap_or(ClusterError::NotPinned)) };
         if is_wide {
             requests::check_size(&after).map_err(invalid)?;
-            after.allocations = self.allocate_with(&most, &before, &after).await?;
+            after.allocations = self.allocate_for(all[0].purpose, &most, &before, &after).await?;
         }
         let edits = requests::edits(most.cid, &before, &after, &owners);
         change.add(Change::pinning(after.pin().unwrap_or(most), edits, ()));

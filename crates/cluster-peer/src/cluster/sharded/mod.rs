@@ -74,9 +74,13 @@ impl MainCluster {
         }
         let root = self.checked_root(pin.clone(), existing.as_ref()).await?;
         if order.hold.is_none() {
-            self.check_copies(&root).await?;
+            self.check_copies_for(order.purpose, &root).await?;
         }
         Ok(Change::shared(pin, root))
+    }
+
+    pub(super) async fn check_copies_for(&self, purpose: Purpose, root: &Root) -> Result<(), ClusterError> {
+        if requests::takes_any_peers(purpose) { Ok(()) } else { self.check_copies(root).await }
     }
 
     /// Fails unless enough peers can take the shards of a root, and have room for their further copies.

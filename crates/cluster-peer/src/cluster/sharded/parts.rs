@@ -6,8 +6,7 @@ use crate::cluster::requests::{copies, setting};
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::requests;
-use cluster_core::pinset::requests::with_holders;
+use cluster_core::pinset::requests::{self, with_holders};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use futures::future::join_all;
@@ -164,6 +163,7 @@ impl MainCluster {
             false => match self.allocate_with(request, held, &after).await {
                 // The root has changed already. Its part follows it, and the planner adds the peers when it can.
                 Err(ClusterError::Allocation(_)) if !peers.is_empty() => peers,
+                Err(ClusterError::Allocation(_)) => self.allocate_any(request, held).await?,
                 chosen => chosen?,
             },
         };

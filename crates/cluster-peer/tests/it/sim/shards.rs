@@ -638,3 +638,28 @@ fn exported_requests_for_whole_content_extend_its_root_and_only_that_of_a_user_i
         assert_eq!((imported.is_ok(), world.pins()[&world.parts(1)[0]].allocations.len()), (is_covered, 3));
     }
 }
+
+#[test]
+fn a_restore_and_an_extension_take_the_peers_that_there_are_and_get_the_others_later() {
+    for purpose in [Purpose::Extend, Purpose::Missing] {
+        let mut world = Sharded::with(&[1]);
+        let mut wanted = world.pins()[&root(1)].clone();
+        wanted.options.replication_factor_min = 4;
+        wanted.options.replication_factor_max = 4;
+        assert!(world.unpin(root(1)));
+        let plain = Pin::new(super::cluster::cid(1), super::cluster::copies(4));
+        let order = ShardedOrder { root: wanted, parts: Arc::default(), hold: None, uploader: None, purpose };
+
+        let (parts, plain) = world.cluster.ask(0, move |c| async move {
+            (
+                c.pin_sharded(order).await.expect("restored"),
+                c.request(Owner::SHARED, plain, purpose).await.expect("restored"),
+            )
+        });
+
+        assert_eq!([&parts[0], &plain].map(|pin| pin.allocations.len()), [3, 3]);
+        world.cluster.add_peer(setup(2, 2));
+        world.cluster.run(120);
+        assert_eq!([&parts[0], &plain].map(|pin| world.pins()[&pin.cid].allocations.len()), [4, 4]);
+    }
+}
