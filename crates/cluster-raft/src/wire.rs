@@ -212,9 +212,9 @@ pub(crate) enum AskError {
     Nobody(Member),
     #[error(
         "{0} is a member of another cluster now and rejects messages from this one. To move it back: on {0}, run \
-         state export, state cleanup and daemon --bootstrap with the address of a member of this cluster. To \
-         remove it: run ipfs-cluster-ctl peers rm {0}. To move this peer there: run state cleanup, which keeps a \
-         backup, then daemon --bootstrap with the address of {0}"
+         state export, state cleanup and daemon --bootstrap with the address of a member of this cluster, then add \
+         the exported pins. To remove it: run ipfs-cluster-ctl peers rm {0}. To move this peer there: run state cleanup, which keeps a \
+         backup, then daemon --bootstrap with the address of {0}, and add the pins of that backup"
     )]
     OtherCluster(Member),
 }

@@ -70,8 +70,8 @@ impl Health {
             return Ok(());
         }
         Err(ClusterError::Invalid(format!(
-            "{} is in another cluster now: run `state export`, `state cleanup` and `daemon --bootstrap` there, and collect no \
-             garbage there before, or remove it with `ipfs-cluster-ctl peers rm`",
+            "{} is in another cluster now, and each can have pins that the other lacks: collect no garbage in either, and see \
+             \"A member is in another cluster\" in docs/operations/recovery.md",
             self.title(peer)
         )))
     }
