@@ -371,7 +371,7 @@ async fn update(scope: Arc<dyn Pins>, order: &Order) -> Result<(), ClusterError>
     let to = order.to.expect("an update has a target");
     let [old, new] = [order.item, to].map(uploads::root);
     let pin = Pin::new(new, PinOptions { pin_update: Some(old), ..PinOptions::default() });
-    if usize::from(to) / CIDS_AT_ONCE % 2 == 0 {
+    if (usize::from(to) / CIDS_AT_ONCE).is_multiple_of(2) {
         return scope.pin(pin).await.map(drop);
     }
     let choose =
