@@ -31,8 +31,8 @@ pub(crate) enum Imported {
 pub(crate) enum Next {
     /// Elect a leader with these members.
     Begin(BTreeSet<Member>),
-    /// Follow this cluster, which a majority has begun with the same import.
-    Join(ClusterId),
+    /// Follow this cluster, which a majority has begun with the same import, and no leader from before this vote.
+    Join(ClusterId, (u64, Member)),
     /// Ask again later. These members have another pinset.
     Wait(Vec<Member>),
 }
@@ -72,11 +72,19 @@ impl Import {
             });
         let new =
             BTreeSet::from_iter(same.iter().filter(|(_, hello)| hello.cluster.is_none()).map(|(member, _)| *member));
-        match same.iter().find_map(|(_, hello)| hello.cluster) {
-            // A cluster that has an identity is older than the imports of this majority.
-            _ if 2 * (1 + new.len()) > 1 + others.len() => Next::Begin(new),
-            Some(cluster) => Next::Join(cluster),
-            None => Next::Wait(different.into_iter().map(|(member, _)| member).collect()),
+        // A cluster that has an identity is older than the imports of this majority.
+        if 2 * (1 + new.len()) > 1 + others.len() {
+            return Next::Begin(new);
+        }
+        let Some(cluster) = same.iter().find_map(|(_, hello)| hello.cluster) else {
+            return Next::Wait(different.into_iter().map(|(member, _)| member).collect());
+        };
+        // This peer can have been in it, and have lost its log. Most of the others know every leader that it had followed.
+        let in_it = same.iter().chain(&different).filter(|(_, hello)| hello.cluster == Some(cluster));
+        let votes = Vec::from_iter(in_it.map(|(_, hello)| hello.vote));
+        match votes.iter().max() {
+            Some(last) if 2 * votes.len() > others.len() => Next::Join(cluster, *last),
+            _ => Next::Wait(Vec::new()),
         }
     }
 }
@@ -100,7 +108,13 @@ mod tests {
 
     fn hello(imported: Imported, cluster: Option<u64>) -> Option<Hello> {
         let cluster = cluster.and_then(identity);
-        Some(Hello { members: [Member::from(1)].into(), imported, cluster, ..Hello::default() })
+        Some(Hello {
+            members: [Member::from(1)].into(),
+            imported,
+            cluster,
+            vote: (4, Member::from(3)),
+            ..Hello::default()
+        })
     }
 
     fn identity(number: u64) -> Option<ClusterId> {
@@ -135,7 +149,11 @@ mod tests {
     fn a_cluster_that_began_with_the_same_pins_is_joined_unless_the_import_is_later() {
         let [new, former, running] = &[None, Some(1), Some(2)].map(|cluster| hello(Imported::This(OWN), cluster));
 
-        assert_eq!(Some(next(&[running, &None])), identity(2).map(Next::Join));
+        assert_eq!(
+            Some(next(&[running, running])),
+            identity(2).map(|cluster| Next::Join(cluster, (4, Member::from(3))))
+        );
+        assert_eq!(next(&[running, &None]), Next::Wait(Vec::new()));
         assert_eq!(next(&[former, &None]), Next::Wait(members(&[2])));
         assert_eq!(next(&[running, new]), Next::Begin(members(&[3])));
     }

@@ -191,6 +191,9 @@ pub(crate) struct Hello {
     /// The import with which its log begins.
     #[serde(default)]
     pub(crate) imported: Imported,
+    /// The term and the member of its last vote.
+    #[serde(default)]
+    pub(crate) vote: (u64, Member),
 }
 
 /// Why a member could not be asked.

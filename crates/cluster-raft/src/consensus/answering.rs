@@ -187,6 +187,9 @@ impl RaftConsensus {
         if self.importers.lock().as_ref().is_some_and(|importers| !is_from(importers)) {
             return Some("this peer has imported a pinset, and waits for a majority that has imported the same".into());
         }
+        if matches!(message, Message::Vote { .. }) && running.import.is_some() && self.replays.load(Ordering::SeqCst) {
+            return Some("this peer has only imported a pinset, and votes when it has caught up with a leader".into());
+        }
         let contradicts = || match message {
             Message::Append { prev_log_id, entries, .. } => {
                 let ids = prev_log_id.iter().chain(entries.iter().map(|entry| &entry.log_id));
@@ -272,6 +275,7 @@ fn hello(running: &Running) -> Hello {
         cluster: running.machine.cluster(),
         reads_welcome_to: true,
         reads_edits: running.machine.reads_edits(),
+        vote: (metrics.vote.leader_id().term, metrics.vote.leader_id().node_id),
         imported: running.import.map_or(Imported::Nothing, Imported::This),
     }
 }

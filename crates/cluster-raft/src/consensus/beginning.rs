@@ -15,6 +15,8 @@ use crate::wire::{Answer, Hello, Message, ask};
 use cluster_component::component::Consensus;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_types::PeerId;
+use openraft::Vote;
+use openraft::raft::VoteRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -98,9 +100,9 @@ impl RaftConsensus {
                     self.not_founded.lock().take();
                     running.engine.runtime_config().elect(true);
                 }
-                Next::Join(cluster) => match self.open_to(&running, Some(cluster)) {
+                Next::Join(cluster, vote) => match self.join_importers(&running, cluster, vote, others.len()).await {
                     Ok(()) => break,
-                    Err(error) => self.note_not_founded(error.to_string()),
+                    Err(reason) => self.note_not_founded(reason),
                 },
                 // An earlier reason outlasts the members that exit because of it.
                 Next::Wait(different) if different.is_empty() => {}
@@ -110,7 +112,26 @@ impl RaftConsensus {
         }
         self.not_founded.lock().take();
         self.importers.lock().take();
-        running.engine.runtime_config().elect(true);
+        running.engine.runtime_config().elect(!self.replays.load(Ordering::SeqCst));
+    }
+
+    /// A peer that has only its import can have lost a log with entries that it had confirmed. So it takes the last vote of the
+    /// others, and gives none until it has caught up. In a cluster of two, the other member has all those entries.
+    async fn join_importers(
+        &self,
+        running: &Running,
+        cluster: ClusterId,
+        (term, leader): (u64, Member),
+        others: usize,
+    ) -> Result<(), String> {
+        let last_log_id = running.log.state().map_err(|e| e.to_string())?.last_log_id;
+        if others > 1 && last_log_id.is_some_and(|id| id.leader_id.node_id == Member::default()) {
+            self.set_replays(running, true).map_err(|e| e.to_string())?;
+            // It is refused only if this peer has a later one.
+            let vote = VoteRequest { vote: Vote::new(term, leader), last_log_id };
+            running.engine.vote(vote).await.map_err(|e| e.to_string())?;
+        }
+        self.open_to(running, Some(cluster)).map_err(|e| e.to_string())
     }
 
     fn listen(&self, running: &Running, cluster: Option<ClusterId>) {

@@ -208,13 +208,43 @@ async fn a_member_that_starts_late_joins_those_that_have_made_the_same_import() 
     }
     world.at(0).ready().await.expect("ready");
     world.at(0).log_unpin(&cid(3)).await.expect("unpinned");
-    world.stop(1).await;
 
     world.start(2).await.expect("started");
 
     world.at(2).ready().await.expect("ready");
     assert_eq!(world.at(2).state().len(), Ok(39));
     world.stop_all().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_lost_its_log_supports_no_outdated_one_by_repeating_the_first_import() {
+    // A member that was the leader resumes that role without an election.
+    for was_leader in [true, false] {
+        let mut world = World::new(72, 3, Kind::Disk);
+        (0..3).for_each(|at| import_for_all(&world, at, 0..40));
+        world.start_all().await;
+        let first = world.leader().await + usize::from(!was_leader);
+        let [outdated, emptied, current] = [0, 1, 2].map(|next| (first + next) % 3);
+        world.at(outdated).ready().await.expect("ready");
+        world.stop(outdated).await;
+        world.at(current).log_pin(pin(100, "acknowledged")).await.expect("pinned");
+        world.stop(current).await;
+        world.stop(emptied).await;
+        world.peers[emptied].store = Arc::new(MemoryStore::new());
+        import_for_all(&world, emptied, 0..40);
+
+        for at in [outdated, emptied] {
+            world.start(at).await.expect("started");
+        }
+        world.at(outdated).ready().await.expect_err("it lacks the last pin");
+
+        world.start(current).await.expect("started");
+        for at in [current, outdated, emptied] {
+            world.at(at).ready().await.expect("ready");
+            assert_eq!(world.at(at).state().len(), Ok(41), "peer {at}, leader: {was_leader}");
+        }
+        world.stop_all().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
