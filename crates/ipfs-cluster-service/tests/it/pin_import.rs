@@ -1,7 +1,8 @@
 //! `pin import`, from the Pinning Service API of another cluster.
 
-use crate::peer::{CtlRun, Peer, ctl};
-use crate::pinsvc;
+use crate::peer::{CtlRun, Peer, ctl, service};
+use crate::{embedded, pinsvc};
+use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::{Value, json};
 use std::io::Read;
@@ -82,4 +83,33 @@ fn proc_an_import_leaves_the_pins_that_a_client_makes_meanwhile() {
 
     assert!(import.wait_with_output().expect("ended").status.success());
     assert_eq!(ok(&new, &["pin", "ls", "--name", "release", "--count"]), "99\n");
+}
+
+#[test]
+fn proc_an_existing_pin_that_does_not_keep_the_content_has_not_arrived() {
+    let [old_home, new_home] = [(); 2].map(|()| tempfile::tempdir().expect("home"));
+    let old = Peer::with(old_home.path(), &FakeKubo::start());
+    embedded::init(new_home.path());
+    let new = Peer::start(new_home.path());
+    let file = old_home.path().join("file");
+    std::fs::write(&file, "content").expect("written");
+    let root = embedded::add(&new, &["--shard", "--replication=1", file.to_str().expect("a path")]);
+    ok(&old, &["pin", "add", "--no-status", &root]);
+    let url = format!("http://127.0.0.1:{}", pinsvc::port(old_home.path()));
+    let import = || new.ctl(&["pin", "import", "--stall-timeout", "3s", "--service", &url]);
+    assert_eq!(import().code, 0);
+
+    drop(new);
+    let absent = cluster_types::PeerId::random().to_string();
+    for args in [&["export", "-f"][..], &["import", "--force", "--allocations", &absent]] {
+        let mut command = service();
+        command.arg("--config").arg(new_home.path()).arg("state").args(args).arg(&file);
+        assert!(command.output_in_time().expect("it ends").status.success());
+    }
+    let new = Peer::start(new_home.path());
+    ok(&old, &["pin", "add", "--no-status", "bafkqaaa"]);
+    ok(&new, &["pin", "add", "--no-status", "--expire-in", "1h", "bafkqaaa"]);
+    let run = new.ctl(&["pin", "import", "--stall-timeout", "0s", "--service", &url]);
+
+    assert!(run.code == 1 && run.stdout.contains(&root) && run.stdout.contains("pin expires at"), "{run:?}");
 }

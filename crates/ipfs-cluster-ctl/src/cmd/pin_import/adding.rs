@@ -4,12 +4,15 @@ use super::report::{Lost, Meter};
 use crate::format::human;
 use cluster_client::pinning_service::{InvalidPin, RemotePin};
 use cluster_client::{Client, ClientError};
+use cluster_types::follow::{Followed, KEY_PINNED_BEFORE};
 use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::HashSet;
 
 /// How many pins are looked up at a time. Each takes one of the peer's connections.
 const LOOKUPS_AT_ONCE: usize = 32;
+
+const KEPT_BY: &str = "`pin add --extend --file` keeps it";
 
 /// What has become of the pins so far.
 pub(super) struct Import<'a> {
@@ -78,11 +81,19 @@ impl<'a> Import<'a> {
 
     /// Leaves a pin as it is, but reports if it promises less than the service's.
     fn keep(&mut self, pin: RemotePin, existing: &Pin, meter: &Meter) {
+        let [end, asked] = [&existing.options, &self.options].map(|options| options.expire_at);
+        let has_other_owner = existing.options.metadata.iter().any(|all| all.contains_key(KEY_PINNED_BEFORE));
         if existing.kind == PinType::Data && existing.options.mode == PinMode::Direct {
             return self.lose(&pin, "the cluster pins only its root block (`pin add` pins all of it)".into());
         }
-        let [end, asked] = [&existing.options, &self.options].map(|options| options.expire_at);
-        if !end.is_zero() && (asked.is_zero() || end < asked) {
+        if let Some((name, _)) = Followed::all(&existing.options).next().filter(|_| !has_other_owner) {
+            return self.lose(&pin, format!("the cluster pins it only as a version of {name} ({KEPT_BY})"));
+        }
+        if !end.is_zero() && asked.is_zero() {
+            return self.lose(&pin, format!("the cluster's pin expires at {end} ({KEPT_BY})"));
+        }
+        // That is so for each pin of an import that is repeated.
+        if !end.is_zero() && end < asked {
             meter.warn(&format!("{}: the cluster's pin expires at {end}", pin.cid));
         }
         self.existing += 1;

@@ -25,8 +25,8 @@ pub(super) async fn wait(client: &Client, cids: Vec<Cid>, stall_timeout: Duratio
     let (mut waiting, mut moved_at) = (Waiting::new(cids), Instant::now());
     loop {
         let (begun, mut has_warned) = (Instant::now(), false);
-        let ask = async |cids: Vec<Cid>| statuses(client, &cids).await;
-        let mut answers = stream::iter(waiting.groups()).map(ask).buffer_unordered(REQUESTS_AT_ONCE);
+        let ask = async |cids: Vec<Cid>| content_statuses(client, &cids).await;
+        let mut answers = stream::iter(groups(waiting.0.keys())).map(ask).buffer_unordered(REQUESTS_AT_ONCE);
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(infos) if waiting.update(&infos) => moved_at = Instant::now(),
@@ -49,6 +49,47 @@ pub(super) async fn wait(client: &Client, cids: Vec<Cid>, stall_timeout: Duratio
         }
         tokio::time::sleep(begun.elapsed().max(moved_at.elapsed() / 10).max(PAUSE_MIN).min(stall_timeout)).await;
     }
+}
+
+/// The status of a root says nothing about its content, so one of its shards that has no copy stands in for it.
+async fn content_statuses(client: &Client, cids: &[Cid]) -> Result<Vec<GlobalPinInfo>, ClientError> {
+    let mut infos = statuses(client, cids).await?;
+    for info in infos.iter_mut().filter(|info| has_status(info, TrackerStatus::SHARDED)) {
+        let Some(root) = info.cid else { continue };
+        let shards: Vec<Cid> = client.shards(&root).await?.map_ok(|shard| shard.cid).try_collect().await?;
+        for group in groups(&shards) {
+            let mut of_shards = statuses(client, &group).await?.into_iter();
+            if let Some(lacking) = of_shards.find(|shard| !has_status(shard, TrackerStatus::PINNED)) {
+                info.peer_map = lacking.peer_map;
+                break;
+            }
+        }
+    }
+    Ok(infos)
+}
+
+/// Whether any peer has one of these statuses.
+fn has_status(info: &GlobalPinInfo, statuses: TrackerStatus) -> bool {
+    info.peer_map.values().any(|at| at.status.intersects(statuses))
+}
+
+/// The CIDs, in groups that fit into a request.
+fn groups<'a>(cids: impl IntoIterator<Item = &'a Cid>) -> Vec<Vec<Cid>> {
+    let (mut groups, mut bytes) = (Vec::<Vec<Cid>>::new(), 0);
+    for cid in cids {
+        let own = cid.to_string().len() + "%2C".len();
+        match groups.last_mut().filter(|_| bytes + own <= QUERY_BYTES_MAX) {
+            Some(group) => {
+                group.push(*cid);
+                bytes += own;
+            }
+            None => {
+                groups.push(vec![*cid]);
+                bytes = own;
+            }
+        }
+    }
+    groups
 }
 
 async fn statuses(client: &Client, cids: &[Cid]) -> Result<Vec<GlobalPinInfo>, ClientError> {
@@ -81,32 +122,12 @@ impl Waiting {
         Self(cids.into_iter().map(|cid| (cid, Pending::default())).collect())
     }
 
-    /// The CIDs, in groups that fit into a request.
-    fn groups(&self) -> Vec<Vec<Cid>> {
-        let (mut groups, mut bytes) = (Vec::<Vec<Cid>>::new(), 0);
-        for cid in self.0.keys() {
-            let own = cid.to_string().len() + "%2C".len();
-            match groups.last_mut().filter(|_| bytes + own <= QUERY_BYTES_MAX) {
-                Some(group) => {
-                    group.push(*cid);
-                    bytes += own;
-                }
-                None => {
-                    groups.push(vec![*cid]);
-                    bytes = own;
-                }
-            }
-        }
-        groups
-    }
-
     /// Returns whether a pin has arrived, or has more blocks than before.
     fn update(&mut self, infos: &[GlobalPinInfo]) -> bool {
         let mut has_moved = false;
         for info in infos {
             let Some((cid, pending)) = info.cid.and_then(|cid| Some((cid, self.0.get_mut(&cid)?))) else { continue };
-            // Content is only sharded while it is uploaded, so it has never depended on the service.
-            if info.peer_map.values().any(|at| at.status.intersects(TrackerStatus::PINNED | TrackerStatus::SHARDED)) {
+            if has_status(info, TrackerStatus::PINNED | TrackerStatus::SHARDED) {
                 self.0.remove(&cid);
                 has_moved = true;
                 continue;
@@ -187,7 +208,7 @@ mod tests {
 
     #[test]
     fn each_cid_is_in_one_short_request() {
-        let groups = Waiting::new((0..100).map(cid).collect()).groups();
+        let groups = groups(&Vec::from_iter((0..100).map(cid)));
         assert_eq!(groups.iter().map(Vec::len).collect::<Vec<_>>(), [48, 48, 4]);
         assert_eq!(groups.concat(), (0..100).map(cid).collect::<Vec<_>>());
     }
