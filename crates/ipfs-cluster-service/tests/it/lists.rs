@@ -160,9 +160,14 @@ fn proc_a_list_that_extends_pins_adds_one_with_too_few_peers_and_says_so() {
     let home = tempfile::tempdir().unwrap();
     embedded::init(home.path());
     let peer = Peer::start(home.path());
+    let path = home.path().join("file");
+    std::fs::write(&path, "x").unwrap();
+    let root = embedded::add(&peer, &["--shard", "--replication=1", path.to_str().unwrap()]);
 
-    let results = ask(&peer, "POST /pins?extend=true&replication=2", "bafkqaaa").1;
+    for cid in ["bafkqaaa", &root] {
+        let results = ask(&peer, "POST /pins?extend=true&replication=2", cid).1;
 
-    assert!(results.contains("it is pinned, but there are not enough peers for more than 1 of its 2"), "{results}");
-    assert!(peer.ctl(&["pin", "ls"]).stdout.contains("bafkqaaa"));
+        assert!(results.contains("it is pinned, but there are not enough peers for more than 1 of its 2"), "{results}");
+        assert!(peer.ctl(&["pin", "ls", cid]).stdout.contains("2--2"));
+    }
 }

@@ -118,9 +118,14 @@ impl Job {
             Err(error) if error.is_not_pinned() => return Ok(()),
             pin => pin.map_err(|error| error.message)?,
         };
-        let allocated = pin.allocations.len();
+        let mut allocated = pin.allocations.len();
+        if pin.kind == PinType::Meta {
+            let shards = self.rpc.call::<Cluster::Shards>(Target::Local, cid).await.map_err(|error| error.message)?;
+            let placed = shards.iter().filter(|shard| !shard.is_everywhere());
+            allocated = placed.map(|shard| shard.allocations.len()).min().unwrap_or(usize::MAX);
+        }
         match usize::try_from(pin.options.replication_factor_min) {
-            Ok(minimum) if pin.kind != PinType::Meta && allocated < minimum => Err(format!(
+            Ok(minimum) if allocated < minimum => Err(format!(
                 "it is pinned, but there are not enough peers for more than {allocated} of its {minimum} copies: add peers, or \
                  ask for fewer copies with `pin set`"
             )),
