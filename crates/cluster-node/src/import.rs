@@ -393,6 +393,7 @@ mod tests {
             (format!(r#""requests":[{ann},{bob}]"#), -1),
             (format!(r#""mode":"recursive","requests":[{ann}]"#), 0),
             (r#""type":"shard-pin""#.to_owned(), 1),
+            (r#""mode":"recursive","max_depth":1"#.to_owned(), -1),
         ] {
             let line = format!(r#"{{"cid":"@",{keys}}}"#).replace('@', &cid(0).to_string());
 
@@ -409,6 +410,9 @@ mod tests {
 
         let text = fault(&json(1, &"n".repeat(PIN_BYTES_MAX + 2 * INPUT_BYTES)));
         assert!(text.contains("pin 1 of the import is invalid: line 1: it is larger than 8388608 bytes"), "{text}");
+
+        let text = fault(&[json(1, ""), json(2, "").replace('}', r#","type":"meta-pin"}"#)].concat());
+        assert!(text.contains("pin 2") && text.contains("a meta-pin needs the list"), "{text}");
 
         let text = fault(&json(1, "").replace('}', ""));
         assert!(text.contains("pin 1") && text.contains("EOF while parsing"), "{text}");
