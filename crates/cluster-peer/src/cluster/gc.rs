@@ -47,7 +47,6 @@ impl MainCluster {
     }
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
-        self.health.check_not_foreign(&peer)?;
         let is_reference = self.health.is_reference(peer).await?;
         let needing = match is_reference {
             true => self.depending_on_reference(peer).await?.first().map(|pin| ("a Go peer", *pin)),
@@ -132,7 +131,7 @@ impl MainCluster {
 
     /// Fails while the pins of the daemon lack content that the pinset wants.
     pub(super) async fn check_collectable(&self) -> Result<(), ClusterError> {
-        self.wait_while(Self::lacks_pinset).await?;
+        self.wait_for_only_pinset().await?;
         if !self.sharding.audit().await?.missing.is_empty() {
             return Err(ClusterError::NotReady(
                 "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
@@ -140,6 +139,12 @@ impl MainCluster {
             ));
         }
         Ok(())
+    }
+
+    /// Waits for the pinset, and fails while a member runs in another cluster. Its pinset can need any block of this one.
+    pub(super) async fn wait_for_only_pinset(&self) -> Result<(), ClusterError> {
+        self.wait_while(Self::lacks_pinset).await?;
+        self.roster.missing().await?.iter().try_for_each(|peer| self.health.check_not_foreign(peer))
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a

@@ -28,7 +28,7 @@ impl MainCluster {
     /// the blocks of pins that have no copy. A CID can come twice.
     pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
-            self.wait_while(Self::lacks_pinset).await?;
+            self.wait_for_only_pinset().await?;
             // First, because the other lists must have the changes that this brings.
             let is_behind = self.can_lack_changes().await;
             let removed = Arc::clone(&self).needed_without_pin(is_behind);

@@ -70,7 +70,7 @@ impl Health {
             return Ok(());
         }
         Err(ClusterError::Invalid(format!(
-            "{} is in another cluster now, and each can have pins that the other lacks: collect no garbage in either, and see \
+            "{} is in another cluster now, and each can have pins that the other lacks: see \
              \"A member is in another cluster\" in docs/operations/recovery.md",
             self.title(peer)
         )))

@@ -249,7 +249,7 @@ fn a_member_that_can_lack_changes_fails_a_check_of_all_its_pins() {
 }
 
 #[test]
-fn a_member_that_has_begun_another_cluster_is_missing_and_gets_neither_pins_nor_collections() {
+fn a_member_that_has_begun_another_cluster_is_missing_gets_no_pins_and_stops_collections() {
     let mut cluster = Cluster::of(3, &Setup { raft: Some(super::raft::founded_by(3)), ..setup(1, 1) });
     let foreign = cluster.id(2);
     cluster.change(2, Peer::stop);
@@ -265,9 +265,8 @@ fn a_member_that_has_begun_another_cluster_is_missing_and_gets_neither_pins_nor_
     assert_ne!(cluster.pin_at(0, 1, foreign).allocations, [foreign]);
     let reports = cluster.ask(0, |c| c.verify(None).try_concat()).expect("reports");
     assert!(reports.iter().any(|report| is_named(&report.error)));
-    assert!(is_named(
-        &cluster.ask(0, |c| async move { c.repo_gc().await }).expect("collected").peer_map[&foreign].error
-    ));
+    let collected = cluster.ask(0, |c| async move { c.repo_gc().await }).expect("an answer");
+    assert_eq!(collected.peer_map.values().filter(|gc| is_named(&gc.error)).count(), 3);
 }
 
 #[test]
