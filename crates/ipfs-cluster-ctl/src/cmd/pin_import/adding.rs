@@ -1,13 +1,13 @@
 //! Adds the pins of a page that the cluster lacks. Existing pins stay as they are, so each is looked up.
 
+use super::end::{End, read_ends};
 use super::report::{Lost, Meter};
 use crate::format::human;
 use cluster_client::pinning_service::{InvalidPin, RemotePin};
 use cluster_client::{Client, ClientError};
-use cluster_types::follow::{Followed, KEY_PINNED_BEFORE};
-use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType};
+use cluster_types::{Cid, Pin, PinOptions};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 /// How many pins are looked up at a time. Each takes one of the peer's connections.
 const LOOKUPS_AT_ONCE: usize = 32;
@@ -20,6 +20,8 @@ pub(super) struct Import<'a> {
     options: PinOptions,
     /// The CIDs that are in `pinned` or `lost`.
     seen: HashSet<Cid>,
+    /// Read when the first pin exists already.
+    ends: Option<HashMap<Cid, End>>,
     /// The number of requests at the service.
     pub(super) listed: u64,
     /// The pins that are in the pinset, new or not.
@@ -34,7 +36,7 @@ pub(super) struct Import<'a> {
 impl<'a> Import<'a> {
     pub(super) fn new(client: &'a Client, options: PinOptions) -> Self {
         let (seen, pinned, lost) = Default::default();
-        Self { client, options, seen, listed: 0, pinned, lost, added: 0, existing: 0, repeated: 0 }
+        Self { client, options, seen, ends: None, listed: 0, pinned, lost, added: 0, existing: 0, repeated: 0 }
     }
 
     pub(super) async fn add(
@@ -47,7 +49,7 @@ impl<'a> Import<'a> {
         let mut found = stream::iter(pins).map(|pin| look_up(client, pin)).buffered(LOOKUPS_AT_ONCE);
         while let Some((pin, existing)) = found.try_next().await? {
             match existing {
-                Some(existing) => self.keep(pin, &existing, meter),
+                Some(existing) => self.keep(pin, existing, meter).await?,
                 None => new.push(pin),
             }
         }
@@ -79,25 +81,33 @@ impl<'a> Import<'a> {
         None
     }
 
-    /// Leaves a pin as it is, but reports if it promises less than the service's.
-    fn keep(&mut self, pin: RemotePin, existing: &Pin, meter: &Meter) {
-        let [end, asked] = [&existing.options, &self.options].map(|options| options.expire_at);
-        let has_other_owner = existing.options.metadata.iter().any(|all| all.contains_key(KEY_PINNED_BEFORE));
-        if existing.kind == PinType::Data && existing.options.mode == PinMode::Direct {
-            return self.lose(&pin, "the cluster pins only its root block (`pin add` pins all of it)".into());
+    /// Leaves a pin as it is, but reports if none of its requests promises as much as the service's.
+    async fn keep(&mut self, pin: RemotePin, existing: Pin, meter: &Meter) -> Result<(), ClientError> {
+        let ends = match &self.ends {
+            Some(ends) => ends,
+            None => self.ends.insert(read_ends(self.client).await?),
+        };
+        let asked = self.options.expire_at;
+        match ends.get(&pin.cid).copied().unwrap_or_else(|| End::of(&existing)) {
+            End::Direct => self.lose(&pin, "the cluster pins only its root block (`pin add` pins all of it)".into()),
+            End::NextVersion => {
+                self.lose(&pin, format!("the cluster pins all of it only for a followed name ({KEPT_BY})"))
+            }
+            End::At(end) if asked.is_zero() => {
+                self.lose(&pin, format!("the cluster's pin expires at {end} ({KEPT_BY})"))
+            }
+            end => {
+                // That is so for each pin of an import that is repeated.
+                if let End::At(end) = end
+                    && end < asked
+                {
+                    meter.warn(&format!("{}: the cluster's pin expires at {end}", pin.cid));
+                }
+                self.existing += 1;
+                self.pinned.push(pin.cid);
+            }
         }
-        if let Some((name, _)) = Followed::all(&existing.options).next().filter(|_| !has_other_owner) {
-            return self.lose(&pin, format!("the cluster pins it only as a version of {name} ({KEPT_BY})"));
-        }
-        if !end.is_zero() && asked.is_zero() {
-            return self.lose(&pin, format!("the cluster's pin expires at {end} ({KEPT_BY})"));
-        }
-        // That is so for each pin of an import that is repeated.
-        if !end.is_zero() && end < asked {
-            meter.warn(&format!("{}: the cluster's pin expires at {end}", pin.cid));
-        }
-        self.existing += 1;
-        self.pinned.push(pin.cid);
+        Ok(())
     }
 
     async fn pin(&mut self, pins: &[RemotePin], meter: &Meter) -> Result<(), ClientError> {

@@ -3,6 +3,7 @@
 
 mod adding;
 mod arrival;
+mod end;
 mod report;
 
 use super::options::{self, BadAllocations};
