@@ -13,6 +13,7 @@
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
+//! follow/HASH/terms/extended     those of a list that extends pins. They combine with the others, and have their number
 //! follow/HASH/adopted            the same for a start without records. It counts only if its number is higher
 //! follow/HASH/labels[/PEER]      written with the terms: a stored pin with the labels and the entry of their version
 //! follow/HASH/made/VERSION       the peer that has made this version, by itself or in a restore, and the terms that it has got
@@ -242,6 +243,13 @@ impl Following {
         let seen = self.below("terms").map(|(key, _)| key.clone()).filter(|key| *key != own);
         let removed = Vec::from_iter(seen.chain([self.key("adopted")]).map(|key| Edit::Record(key, None)));
         [vec![numbered(own, terms, version.number), given(self.start_of(version), version, terms)], removed].concat()
+    }
+
+    /// The edits by which the name gets at least these terms, until a client sets others.
+    #[must_use]
+    pub fn extend_terms(&self, asked: Terms) -> Vec<Edit> {
+        let extended = |(terms, number): (Terms, u64)| numbered(self.key("terms/extended"), terms.and(asked), number);
+        Vec::from_iter(self.numbered_terms().map(extended))
     }
 
     /// The edits by which a client sets the labels of this [start](labels::of_start), as it [sets the terms](Self::set_terms).

@@ -82,7 +82,8 @@ impl MainCluster {
             return imported.lost_with_shards().map_or(Ok(()), |lost| Err(ClusterError::Invalid(lost)));
         }
         let all = Vec::from_iter(imported.by_owner.into_iter().map(|(owner, pin)| Restoring { owner, pin, purpose }));
-        self.log_restoring(pin.cid, &all, Source::Outside).await.map(drop)
+        let restored = self.log_restoring(pin.cid, &all, Source::Outside).await.map(drop);
+        restored.and(Box::pin(self.extend_names(&all)).await)
     }
 
     /// The request of an owner among those that were just logged.

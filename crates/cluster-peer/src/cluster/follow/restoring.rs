@@ -113,6 +113,32 @@ impl MainCluster {
         }
     }
 
+    /// Gives the names of an extended line, if they are followed here, at least the terms that its versions were given. Their
+    /// next versions would otherwise miss a renewal that only the line has.
+    pub(in crate::cluster) async fn extend_names(&self, line: &[Restoring]) -> Result<(), ClusterError> {
+        for request in line.iter().filter(|request| request.purpose == Purpose::Extend) {
+            for (path, entry) in request.names() {
+                let asked = Terms::given_to(&request.pin, path, &entry);
+                self.change_name_in_steps(path, [], |name, []| self.decide_extension(name, asked)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The result is `None` if the versions fill the change, so that another one must follow.
+    async fn decide_extension(&self, mut name: Name, asked: Terms) -> Result<Change<Option<()>>, ClusterError> {
+        let versions = name.identities();
+        let terms = name.adopt_terms().filter(|_| !versions.is_empty() && !name.following.is_stopped());
+        let Some(raised) = terms.map(|terms| terms.and(asked)).filter(|raised| Some(*raised) != terms) else {
+            return Ok(Change::none(Some(())));
+        };
+        if !self.raise_versions(&mut name, &versions, raised, None).await? {
+            return Ok(name.decided(None));
+        }
+        name.record(name.following.extend_terms(raised));
+        Ok(name.decided(Some(())))
+    }
+
     async fn add_answer(&self, answers: &mut Answers, path: String) {
         let cid = self.parts.connector.resolve(&path).await.ok();
         answers.insert(path, cid);

@@ -433,6 +433,28 @@ fn a_version_and_its_earlier_restore_come_back_with_the_longer_life_in_either_or
 }
 
 #[test]
+fn a_line_that_extends_a_version_gives_its_name_the_renewal_that_the_cluster_has_missed() {
+    let follow = |cluster: &Cluster, mut options, keep| {
+        point(cluster, &[0], 1);
+        Followed { keep, ..Followed::default() }.set(&mut options, PATH);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    };
+    let [stale, current] = [(); 2].map(|()| Cluster::of(1, &setup(-1, -1)));
+    [&stale, &current].into_iter().for_each(|cluster| follow(cluster, cluster.expiring_in(100), 1));
+    follow(&current, PinOptions::default(), 2);
+    let line = current.peers[0].export().remove(0);
+
+    stale.ask(0, |c| async move { c.import(line, Purpose::Extend).await }).expect("imported");
+
+    for item in [2, 3] {
+        point(&stale, &[0], item);
+        stale.run(180);
+    }
+    let ends = [2, 3].map(|item| stale.stored(0, item).map(|pin| pin.options.expire_at));
+    assert_eq!(ends, [Some(Timestamp::ZERO); 2]);
+}
+
+#[test]
 fn a_removed_version_can_be_restored_after_a_lookup_has_pinned_it_for_a_shorter_time() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     let mut options = cluster.expiring_in(9_000);
