@@ -6,6 +6,7 @@ use super::follow::{IfLast, Restoring, Source};
 use super::pin::invalid;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
+use cluster_component::rpc::Caller;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow;
 use cluster_core::pinset::requests::{self, names_copies, takes_any_peers, with_holders};
@@ -214,7 +215,12 @@ impl MainCluster {
         before: &Requests,
         after: &Requests,
     ) -> Result<Vec<PeerId>, ClusterError> {
+        // A tenant's copies stay until the tenant lowers them, and too many would hold up every drain.
+        let is_tenant = || Caller::current().is_some_and(|caller| caller.tenant.is_some());
+        let wants_more =
+            || purpose == Purpose::Extend && before.pin().is_none_or(|pin| copies(&pin).0 < copies(request).0);
         match self.allocate_with(request, before, after).await {
+            Err(error) if is_tenant() && wants_more() => Err(error),
             Err(ClusterError::Allocation(_)) if takes_any_peers(purpose) => self.allocate_any(request, before).await,
             chosen => chosen,
         }

@@ -41,6 +41,18 @@ fn proc_the_pin_of_another_user_leaves_the_copies_of_a_tenant() {
 }
 
 #[test]
+fn proc_a_tenant_gets_no_copies_by_an_extension_that_there_are_no_peers_for() {
+    let [member] = cluster("crdt");
+    let [_, ann, _] = member.add_team();
+    let cid = member.upload(&ann, "replication=1", b"hers");
+
+    let result = call(member.rest, &ann, "POST /pins?extend=true&replication=9", cid.clone()).one();
+
+    assert!(result["error"].as_str().is_some_and(|error| error.starts_with("not enough peers")), "{result}");
+    assert_eq!(member.ask(&ann, &format!("GET /allocations/{cid}")).one()["replication_factor_min"], 1);
+}
+
+#[test]
 fn proc_no_api_ignores_the_owner_of_a_removal() {
     let [member] = cluster("crdt");
     let [ada, ann, bob] = member.add_team();
