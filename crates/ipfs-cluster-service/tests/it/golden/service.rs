@@ -29,13 +29,36 @@ fn with_new_defaults(case: &Value) -> Value {
     serde_json::from_str(&text.replace(r#"\"flood_publish\": false\n"#, r#"\"flood_publish\": true\n"#)).expect("JSON")
 }
 
+const COMPLETED: &str = "an import completes a line that lacks its type, its depth or its factors";
+
+/// An export with the pin that we make of such a line. That of the reference keeps only the root block, or has no holder.
+fn with_completed_pin(case: &Value) -> Option<Value> {
+    let (_, line) = text(case, "name").split_once(" export after import ")?;
+    if !["minimal", "no type", "type odd", "mode only"].contains(&line) {
+        return None;
+    }
+    let changes = [
+        (r#""bad-type""#, r#""pin""#),
+        (r#""direct""#, r#""recursive""#),
+        (r#""max_depth":0"#, r#""max_depth":-1"#),
+        (r#"_min":0,"replication_factor_max":0"#, r#"_min":-1,"replication_factor_max":-1"#),
+    ];
+    let mut completed = case.clone();
+    let stdout = text(case, "stdout").to_owned();
+    completed["stdout"] = changes.iter().fold(stdout, |all, (theirs, ours)| all.replace(theirs, ours)).into();
+    Some(completed)
+}
+
 #[test]
 fn proc_golden_service() {
     let recorded = recordings("service");
     let world = World::new(&recorded);
     let mut tally = Tally::new("service");
     for case in items(&recorded, "cases") {
-        tally.add_in_form(case, &world.play(case), NEW_DEFAULTS, &with_new_defaults(case));
+        match with_completed_pin(case) {
+            Some(completed) => tally.add_in_form(case, &world.play(case), COMPLETED, &completed),
+            None => tally.add_in_form(case, &world.play(case), NEW_DEFAULTS, &with_new_defaults(case)),
+        }
     }
     tally.finish();
 }
