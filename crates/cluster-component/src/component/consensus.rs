@@ -244,6 +244,11 @@ pub trait Consensus: Component {
         None
     }
 
+    /// A peer of another cluster that has just treated this one as its member.
+    fn claimed_by(&self) -> Option<PeerId> {
+        None
+    }
+
     /// The bytes that its datastore takes on disk. It may wait for the disk.
     fn disk_bytes(&self) -> u64 {
         0

@@ -141,10 +141,12 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Waits for the pinset, and fails while a member runs in another cluster. Its pinset can need any block of this one.
+    /// Waits for the pinset, and fails while a member runs in another cluster, or this peer is a member of one. That pinset can
+    /// need any block.
     pub(super) async fn wait_for_only_pinset(&self) -> Result<(), ClusterError> {
         self.wait_while(Self::lacks_pinset).await?;
-        self.roster.missing().await?.iter().try_for_each(|peer| self.health.check_not_foreign(peer))
+        let mut peers = self.roster.missing().await?.into_iter().chain(self.parts.consensus.claimed_by());
+        peers.try_for_each(|peer| self.health.check_not_foreign(&peer))
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a

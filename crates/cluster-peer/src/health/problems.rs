@@ -35,6 +35,10 @@ impl Health {
                 format!("the pinset of this peer was removed by `state cleanup`: {advice}"),
             );
         }
+        let claiming = self.consensus.claimed_by().filter(|peer| peers.iter().all(|member| member.peer != Some(*peer)));
+        if let Some(Err(error)) = claiming.map(|peer| self.check_not_foreign(&peer)) {
+            add(ProblemKind::PinsetDiffers, error.to_string());
+        }
         for (peer, member) in peers.iter().filter_map(|member| Some((member.peer?, member))) {
             let name = self.title(&peer);
             if let Err(error) = self.check_not_foreign(&peer) {
@@ -64,9 +68,9 @@ impl Health {
         Ok(problems)
     }
 
-    /// Fails for a member that runs in another cluster. It answers calls, but from the pinset of that one.
+    /// Fails for a peer that runs in another cluster. It answers calls, but from the pinset of that one.
     pub(crate) fn check_not_foreign(&self, peer: &PeerId) -> Result<(), ClusterError> {
-        if !self.roster.foreign().contains(peer) {
+        if !self.roster.foreign().contains(peer) && self.consensus.claimed_by() != Some(*peer) {
             return Ok(());
         }
         Err(ClusterError::Invalid(format!(

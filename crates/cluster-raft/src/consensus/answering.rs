@@ -35,6 +35,9 @@ impl RaftConsensus {
         // A peer that got nothing from the cluster that welcomed it can still join another one.
         let is_free = matches!(message, Message::WelcomeTo(_)) && is_empty(&running);
         if !is_free && ClusterId::differ(cluster, self.cluster(&running)) {
+            if let Some(peer) = sender.and_then(|sender| sender.peer()) {
+                *self.claim.lock() = Some((peer, self.parts.clock.now().mono));
+            }
             self.log_unknown_peer(sender);
             return Ok(Answer::OtherCluster);
         }

@@ -98,6 +98,8 @@ pub struct RaftConsensus {
     foreign: Mutex<Foreign>,
     /// The same, if their cluster has another identity.
     logged: LoggedPeers,
+    /// The last of these, and when it did so by the steady clock.
+    claim: Mutex<Option<(PeerId, Duration)>>,
     receiving: tokio::sync::Mutex<Option<Receiving>>,
     /// When the members were last asked whether all of them read format 2, and the result.
     formats: tokio::sync::Mutex<Option<(Instant, bool)>>,
@@ -166,6 +168,7 @@ impl RaftConsensus {
             not_founded: Mutex::default(),
             foreign: Mutex::default(),
             logged: LoggedPeers::default(),
+            claim: Mutex::default(),
             receiving: tokio::sync::Mutex::new(None),
             formats: tokio::sync::Mutex::new(None),
             judging_leader: Arc::default(),
@@ -390,6 +393,12 @@ impl Consensus for RaftConsensus {
 
     fn cluster_id(&self) -> Option<u64> {
         self.cluster(&self.running().ok()?).map(u64::from)
+    }
+
+    fn claimed_by(&self) -> Option<PeerId> {
+        // A leader sends heartbeats, and a member without one asks for votes, several times within this.
+        let lasts = 5 * self.config.heartbeat_timeout.get().max(self.config.election_timeout.get());
+        self.claim.lock().filter(|(_, at)| self.parts.clock.now().mono < *at + lasts).map(|(peer, _)| peer)
     }
 
     async fn ready(&self) -> Result<(), ConsensusError> {

@@ -267,6 +267,13 @@ fn a_member_that_has_begun_another_cluster_is_missing_gets_no_pins_and_stops_col
     assert!(reports.iter().any(|report| is_named(&report.error)));
     let collected = cluster.ask(0, |c| async move { c.repo_gc().await }).expect("an answer");
     assert_eq!(collected.peer_map.values().filter(|gc| is_named(&gc.error)).count(), 3);
+    assert!(cluster.ask(2, |c| c.health()).expect("a report").problems.iter().any(is_named));
+    assert!(is_named(&cluster.ask(2, |c| async move { c.repo_gc_local().await }).expect_err("refused").to_string()));
+
+    cluster.crash(0);
+    cluster.crash(1);
+    cluster.run(60);
+    cluster.ask(2, |c| async move { c.repo_gc_local().await }).expect("collected");
 }
 
 #[test]
