@@ -6,7 +6,7 @@ use super::sharded::Sharded;
 use crate::restapi::pin_list::{Content, Line, REQUESTS};
 use crate::restapi::query::{Pairs, first};
 use cluster_component::patience;
-use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
+use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, RpcError, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
 use cluster_types::follow::Followed;
@@ -108,32 +108,6 @@ impl Job {
     }
 
     async fn pin(&self, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
-        self.set_requests(line, cid, pairs).await?;
-        if self.purpose == Purpose::Extend { self.check_allocated(cid).await } else { Ok(()) }
-    }
-
-    /// An extension is made also if there are too few peers. Its client must still learn that.
-    async fn check_allocated(&self, cid: Cid) -> Result<(), String> {
-        let pin = match self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
-            Err(error) if error.is_not_pinned() => return Ok(()),
-            pin => pin.map_err(|error| error.message)?,
-        };
-        let mut allocated = pin.allocations.len();
-        if pin.kind == PinType::Meta {
-            let shards = self.rpc.call::<Cluster::Shards>(Target::Local, cid).await.map_err(|error| error.message)?;
-            let placed = shards.iter().filter(|shard| !shard.is_everywhere());
-            allocated = placed.map(|shard| shard.allocations.len()).min().unwrap_or(usize::MAX);
-        }
-        match usize::try_from(pin.options.replication_factor_min) {
-            Ok(minimum) if allocated < minimum => Err(format!(
-                "it is pinned, but there are not enough peers for more than {allocated} of its {minimum} copies: add peers, or \
-                 ask for fewer copies with `pin set`"
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    async fn set_requests(&self, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data
@@ -160,6 +134,15 @@ impl Job {
             None if self.sharded.replaces(&cid, line) => names_of(&pin).lost_with_shards().map_or(Ok(()), Err),
             None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
         }?;
+        // An extension is made also if there are too few peers. Its client must still learn that.
+        if self.purpose == Purpose::Extend
+            && let Some((allocated, minimum)) = self.shortage(cid).await.map_err(|error| error.message)?
+        {
+            return Err(format!(
+                "it is pinned, but there are not enough peers for more than {allocated} of its {minimum} copies: add peers, or \
+                 ask for fewer copies with `pin set`"
+            ));
+        }
         let Some(owner) = expired.first() else { return Ok(()) };
         Err(format!(
             "the request of {:?} has expired in this line, and was not restored (expired requests: {}): if it was \
@@ -167,6 +150,21 @@ impl Job {
             owner.as_str(),
             expired.len()
         ))
+    }
+
+    /// The allocations and the minimum of a pin, or of one of its shards, that has too few.
+    async fn shortage(&self, cid: Cid) -> Result<Option<(usize, usize)>, RpcError> {
+        let pin = match self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
+            Err(error) if error.is_not_pinned() => return Ok(None),
+            pin => pin?,
+        };
+        let Ok(minimum) = usize::try_from(pin.options.replication_factor_min) else { return Ok(None) };
+        let placed = match pin.kind {
+            PinType::Meta => self.rpc.call::<Cluster::Shards>(Target::Local, cid).await?,
+            _ => vec![pin],
+        };
+        let allocated = placed.iter().filter(|pin| !pin.is_everywhere()).map(|pin| pin.allocations.len()).min();
+        Ok(allocated.filter(|allocated| *allocated < minimum).map(|allocated| (allocated, minimum)))
     }
 
     /// The requests of a line that have not expired, if it has any, and the owners of the others.
