@@ -11,7 +11,7 @@ use crate::members::MemberChange;
 use crate::proposer::Order;
 use crate::runtime::sleep;
 use crate::types::{Engine, Member};
-use crate::wire::{Answer, Hello, Message, ask};
+use crate::wire::{Answer, AskError, Hello, Message, ask};
 use cluster_component::component::Consensus;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_types::PeerId;
@@ -93,7 +93,7 @@ impl RaftConsensus {
     ) {
         let Ok(running) = self.running() else { return };
         while self.cluster(&running).is_none() {
-            let answers = self.hellos(&others).await.into_iter().map(|(member, hello)| (member, hello.ok()));
+            let answers = self.hellos(&others).await.into_iter().map(|(member, hello)| (member, hello.ok().flatten()));
             match import.next(former, &Vec::from_iter(answers)) {
                 Next::Begin(members) => {
                     *self.importers.lock() = Some(members);
@@ -102,7 +102,7 @@ impl RaftConsensus {
                 }
                 Next::Join(cluster, vote) => match self.join_importers(&running, cluster, vote, others.len()).await {
                     Ok(()) => break,
-                    Err(reason) => self.note_not_founded(reason),
+                    Err(error) => self.note_not_founded(error.to_string()),
                 },
                 // An earlier reason outlasts the members that exit because of it.
                 Next::Wait(different) if different.is_empty() => {}
@@ -123,15 +123,14 @@ impl RaftConsensus {
         cluster: ClusterId,
         (term, leader): (u64, Member),
         others: usize,
-    ) -> Result<(), String> {
-        let last_log_id = running.log.state().map_err(|e| e.to_string())?.last_log_id;
+    ) -> Result<(), LogError> {
+        let last_log_id = running.log.state()?.last_log_id;
         if others > 1 && last_log_id.is_some_and(|id| id.leader_id.node_id == Member::default()) {
-            self.set_replays(running, true).map_err(|e| e.to_string())?;
-            // It is refused only if this peer has a later one.
-            let vote = VoteRequest { vote: Vote::new(term, leader), last_log_id };
-            running.engine.vote(vote).await.map_err(|e| e.to_string())?;
+            self.set_replays(running, true)?;
+            // This fails only if the peer has a later vote, or its engine has ended.
+            drop(running.engine.vote(VoteRequest { vote: Vote::new(term, leader), last_log_id }).await);
         }
-        self.open_to(running, Some(cluster)).map_err(|e| e.to_string())
+        self.open_to(running, Some(cluster))
     }
 
     fn listen(&self, running: &Running, cluster: Option<ClusterId>) {
@@ -178,21 +177,20 @@ impl RaftConsensus {
     /// Asks these members who they are, all at the same time.
     pub(super) async fn ask_all(&self, others: &[Member]) -> Vec<(Member, Said)> {
         let cluster = self.running().ok().and_then(|running| running.machine.cluster());
-        let said =
-            |hello: Result<Hello, String>| hello.map_or_else(Said::Nothing, |it| Said::of(self.me(), cluster, &it));
-        self.hellos(others).await.into_iter().map(|(member, hello)| (member, said(hello))).collect()
+        let said = |answer: Result<Option<Hello>, AskError>| match answer {
+            Ok(Some(hello)) => Said::of(self.me(), cluster, &hello),
+            Ok(None) => Said::Nothing("it sent an unexpected response".into()),
+            Err(error) => Said::Nothing(error.to_string()),
+        };
+        self.hellos(others).await.into_iter().map(|(member, answer)| (member, said(answer))).collect()
     }
 
-    /// The answer of each member, or why there is none.
-    async fn hellos(&self, others: &[Member]) -> Vec<(Member, Result<Hello, String>)> {
+    /// The answer of each member. It is `None` if the member has sent another one.
+    async fn hellos(&self, others: &[Member]) -> Vec<(Member, Result<Option<Hello>, AskError>)> {
         let within = self.config.network_timeout.get().min(HELLO_MAX);
         let asked = others.iter().map(|other| async move {
-            let hello = match ask(&*self.parts.courier, *other, &Message::Hello, within).await {
-                Ok(Answer::Hello(hello)) => Ok(hello),
-                Ok(_) => Err("it sent an unexpected response".into()),
-                Err(error) => Err(error.to_string()),
-            };
-            (*other, hello)
+            let answer = ask(&*self.parts.courier, *other, &Message::Hello, within).await;
+            (*other, answer.map(|answer| if let Answer::Hello(hello) = answer { Some(hello) } else { None }))
         });
         futures::future::join_all(asked).await
     }
