@@ -99,9 +99,12 @@ impl Blockstore {
         let sweep = |live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>| {
             let keys: BTreeMap<Vec<u8>, Key> = cids.iter().map(|cid| (cid.hash().to_bytes(), *cid.hash())).collect();
             let rows = keys.into_values().filter_map(|key| Some(self.index.get(&key).transpose()?.map(|at| (key, at))));
-            self.sweep_rows(rows.collect::<Result<_, _>>()?, live, swept).map(drop)
+            self.sweep_rows(rows.collect::<Result<_, _>>()?, live, swept)?;
+            Ok(BTreeSet::from_iter(swept.iter().map(|(_, at)| at.segment)))
         };
-        Ok(self.remove_garbage(&mut roots, sweep)?.0.removed)
+        let (collected, segments) = self.remove_garbage(&mut roots, sweep)?;
+        self.exclude_from_recovery(&segments)?;
+        Ok(collected.removed)
     }
 
     /// As [`remove`](Self::remove), and rewrites each segment that has bytes without a row. Any of these can be from the

@@ -562,6 +562,24 @@ fn collected_blocks_do_not_return_at_a_start_if_their_segment_was_not_worth_a_re
 }
 
 #[test]
+fn a_removed_block_does_not_return_at_a_start() {
+    let folder = tempfile::tempdir().expect("temp folder");
+    let index = Arc::new(MemoryStore::new());
+    let [(_, kept), (removed, small), (_, later)] = [1, 2, 3].map(|seed| blocks(seed, 10));
+    let store = open(folder.path(), &index);
+    put(&store, &[kept.clone(), small].concat());
+    assert_eq!(store.remove(&[removed], |_| Ok(())).expect("removed").len(), 1);
+    put(&store, &later);
+    store.close().expect("closed");
+    drop(store);
+
+    let store = open(folder.path(), &Arc::new(index.crash()));
+
+    assert_eq!(store.get(&removed).expect("read"), None);
+    assert!(has_all(&store, &kept) && has_all(&store, &later));
+}
+
+#[test]
 fn blocks_below_a_root_that_is_being_fetched_are_kept() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
