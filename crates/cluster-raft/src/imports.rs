@@ -35,6 +35,8 @@ pub(crate) enum Next {
     Join(ClusterId, (u64, Member)),
     /// Ask again later. These members have another pinset.
     Wait(Vec<Member>),
+    /// Ask again later. The cluster has begun, and too few of its members answer.
+    Late,
 }
 
 impl Import {
@@ -84,10 +86,13 @@ impl Import {
         let votes = Vec::from_iter(in_it.map(|(_, hello)| hello.vote));
         match votes.iter().max() {
             Some(last) if 2 * votes.len() > others.len() => Next::Join(cluster, *last),
-            _ => Next::Wait(Vec::new()),
+            _ => Next::Late,
         }
     }
 }
+
+/// Explains [`Next::Late`].
+pub(crate) const LATE: &str = "other members have begun the cluster with the same import, and most of the others must run before this peer joins it: start them";
 
 /// Explains what to do about the members that have another pinset.
 pub(crate) fn conflict(members: &[Member]) -> String {
@@ -153,7 +158,7 @@ mod tests {
             Some(next(&[running, running])),
             identity(2).map(|cluster| Next::Join(cluster, (4, Member::from(3))))
         );
-        assert_eq!(next(&[running, &None]), Next::Wait(Vec::new()));
+        assert_eq!(next(&[running, &None]), Next::Late);
         assert_eq!(next(&[former, &None]), Next::Wait(members(&[2])));
         assert_eq!(next(&[running, new]), Next::Begin(members(&[3])));
     }

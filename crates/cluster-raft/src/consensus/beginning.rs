@@ -104,6 +104,7 @@ impl RaftConsensus {
                     Ok(()) => break,
                     Err(error) => self.note_not_founded(error.to_string()),
                 },
+                Next::Late => self.note_not_founded(imports::LATE.into()),
                 // An earlier reason outlasts the members that exit because of it.
                 Next::Wait(different) if different.is_empty() => {}
                 Next::Wait(different) => self.note_not_founded(imports::conflict(&different)),
