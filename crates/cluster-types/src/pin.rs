@@ -239,10 +239,10 @@ impl Pin {
         self.options.name.len() + entries.map(|bytes| bytes + ENTRY_BYTES).sum::<usize>()
     }
 
-    /// Whether every peer should pin it.
+    /// Whether every peer should pin it. The minimum decides, because an import can have left another maximum.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {
-        self.options.replication_factor_min == -1 && self.options.replication_factor_max == -1
+        self.options.replication_factor_min == -1
     }
 
     /// Whether this peer need not pin it.

@@ -63,7 +63,7 @@ impl MainCluster {
     /// Returns the peers that should hold a pin. The list is empty for a pin that every peer holds. If there are too
     /// few because metrics are on their way, this waits for them. `existing` is the pin that the CID has now.
     pub(super) async fn allocate(&self, pin: &Pin, mut existing: Option<Pin>) -> Result<Vec<PeerId>, ClusterError> {
-        if pin.options.replication_factor_min < 0 && pin.options.replication_factor_max < 0 {
+        if pin.is_everywhere() {
             return Ok(Vec::new());
         }
         loop {

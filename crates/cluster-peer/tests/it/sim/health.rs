@@ -294,6 +294,19 @@ fn a_pin_without_replication_factors_fails_its_check_until_it_gets_a_holder() {
 }
 
 #[test]
+fn every_peer_holds_a_pin_whose_minimum_alone_asks_for_that() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let options = PinOptions { replication_factor_min: -1, replication_factor_max: 1, ..PinOptions::default() };
+    let consensus = cluster.peers[0].consensus();
+
+    cluster.ask(0, |_| async move { consensus.log_pin(Pin::new(cid(1), options)).await }).expect("logged");
+    cluster.run(10);
+
+    let status = cluster.ask(0, |c| async move { c.status(&cid(1)).await }).expect("a status");
+    assert_eq!(Vec::from_iter(status.peer_map.values().map(|at| at.status)), [TrackerStatus::PINNED; 2]);
+}
+
+#[test]
 fn an_imported_pinset_whose_pins_were_all_removed_is_no_problem() {
     let mut cluster = Cluster::of(1, &setup(-1, -1));
     cluster.pin(0, 1);
