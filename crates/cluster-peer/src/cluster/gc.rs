@@ -142,9 +142,12 @@ impl MainCluster {
     }
 
     /// Waits for the pinset, and fails while a member runs in another cluster, or this peer is a member of one. That pinset can
-    /// need any block.
+    /// need any block. After a start, the pings that show this are still on their way.
     pub(super) async fn wait_for_only_pinset(&self) -> Result<(), ClusterError> {
         self.wait_while(Self::lacks_pinset).await?;
+        if self.parts.consensus.cluster_id().is_some() {
+            self.wait_for_metrics().await?;
+        }
         let mut peers = self.roster.missing().await?.into_iter().chain(self.parts.consensus.claimed_by());
         peers.try_for_each(|peer| self.health.check_not_foreign(&peer))
     }
