@@ -155,7 +155,7 @@ pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
 
 /// Whether the pinset has begun with an import, and no cleanup has followed.
 pub(crate) fn is_imported(store: &dyn Datastore) -> Result<bool, StoreError> {
-    Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero()))
+    has_kept(store, Timestamp::ZERO)
 }
 
 pub(crate) fn note_start(store: &dyn Datastore, now: Timestamp) -> Result<(), StoreError> {
