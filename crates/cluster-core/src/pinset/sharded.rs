@@ -45,6 +45,13 @@ impl Whole {
     }
 }
 
+/// Whether this is a root that names no list, so that nothing keeps its content. An import by the reference or by an earlier
+/// version can have written one.
+#[must_use]
+pub fn lacks_list(pin: &Pin) -> bool {
+    pin.kind == PinType::Meta && pin.reference.is_none()
+}
+
 /// The owner under which a peer holds the parts of one upload.
 #[must_use]
 pub fn hold(peer: PeerId, begun: Timestamp, number: u64) -> Owner {

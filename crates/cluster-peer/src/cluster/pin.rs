@@ -66,7 +66,11 @@ impl MainCluster {
         }
         self.note_replacement(&pin, purpose).await?;
         let logged = self.change_latest(&pin, |requests| self.decide_pin(pin.clone(), purpose, requests)).await?;
-        self.finish_pin(logged).await
+        let pin = self.finish_pin(logged).await?;
+        if purpose == Purpose::Extend && pin.kind == PinType::Meta {
+            Box::pin(self.check_kept_form(&pin)).await?;
+        }
+        Ok(pin)
     }
 
     /// A list of pins has the versions of followed names without their owners. Each name gets its own request, as from

@@ -2,10 +2,11 @@
 
 use super::MainCluster;
 use crate::placement::is_unplaced;
+use crate::sharding::WITHOUT_LIST;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
-use cluster_core::pinset::sharded::{Whole, is_below_root};
+use cluster_core::pinset::sharded::{Whole, is_below_root, lacks_list};
 use cluster_types::health::PinsetState;
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::{Cid, PeerId, Pin};
@@ -55,6 +56,7 @@ impl MainCluster {
         let pin = self.stored_pin(cid).await?.ok_or(ClusterError::NotPinned)?;
         let (pins, mut reports) = match Whole::of(&pin) {
             Some(whole) => self.parts_to_check(whole, &pin).await?,
+            None if lacks_list(&pin) => (Vec::new(), vec![self.without_list_report(cid)]),
             None => (vec![pin], Vec::new()),
         };
         let members = self.all_members().await?;
@@ -125,7 +127,12 @@ impl MainCluster {
         let unread = findings.unread.iter().map(|(root, error)| failed(Some(*root), error.clone()));
         let missing = findings.missing.iter().flat_map(|(whole, parts)| self.part_reports(whole, parts, UNPINNED));
         let below = findings.below_root.iter().flat_map(|(whole, parts)| self.part_reports(whole, parts, BELOW_ROOT));
-        unread.chain(missing).chain(below).collect()
+        let without_list = findings.without_list.iter().map(|root| self.without_list_report(*root));
+        unread.chain(missing).chain(below).chain(without_list).collect()
+    }
+
+    fn without_list_report(&self, root: Cid) -> CopyCheck {
+        self.own_report(Some(root), CheckResult::Missing, WITHOUT_LIST.into())
     }
 
     fn part_reports(&self, whole: &Whole, parts: &[Cid], fault: &str) -> Vec<CopyCheck> {

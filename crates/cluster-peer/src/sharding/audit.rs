@@ -25,6 +25,8 @@ pub(crate) struct Findings {
     pub(crate) doubts: BTreeMap<Owner, String>,
     /// The parts that a root needs, and that are not pinned.
     pub(crate) missing: BTreeMap<Whole, Vec<Cid>>,
+    /// The roots that name no list.
+    pub(crate) without_list: Vec<Cid>,
     /// The parts that are pinned with fewer copies than a root asks for.
     pub(crate) below_root: BTreeMap<Whole, Vec<Cid>>,
     /// The parts whose requests do not follow from their root: they are missing, outdated, or have outlived it.
@@ -54,8 +56,8 @@ impl Sharding {
         if self.consensus.is_catching_up() {
             return Err(ClusterError::NotReady("the pinset is still being received from the other peers"));
         }
-        let (wholes, parts) = self.find_sharded().await?;
         let mut findings = Findings::default();
+        let (wholes, parts) = self.find_sharded(&mut findings).await?;
         let last = &Arc::clone(&self.findings.lock());
         let read = |whole: Whole| async move {
             let within = if last.unread.contains_key(&whole.root) { LISTED_AGAIN_WITHIN } else { LISTED_WITHIN };
@@ -79,13 +81,14 @@ impl Sharding {
     }
 
     /// All roots, and all parts.
-    async fn find_sharded(&self) -> Result<(Vec<Whole>, Vec<Cid>), ClusterError> {
+    async fn find_sharded(&self, findings: &mut Findings) -> Result<(Vec<Whole>, Vec<Cid>), ClusterError> {
         let mut wholes = Vec::new();
         let mut parts = Vec::new();
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.try_next().await? {
             wholes.extend(page.iter().filter_map(Whole::of));
             parts.extend(page.iter().filter(|pin| pin.kind.is_part()).map(|pin| pin.cid));
+            findings.without_list.extend(page.iter().filter(|pin| sharded::lacks_list(pin)).map(|pin| pin.cid));
             tokio::task::yield_now().await;
         }
         Ok((wholes, parts))

@@ -9,6 +9,7 @@ mod reports;
 
 pub(crate) use audit::Findings;
 pub(crate) use forms::Forms;
+pub(crate) use reports::WITHOUT_LIST;
 
 use crate::cluster::Parts;
 use crate::placement::Roster;

@@ -15,12 +15,23 @@ use std::time::Duration;
 /// How long a report waits for an audit that is due.
 const AUDITED_WITHIN: Duration = Duration::from_secs(5);
 
+/// The error of a root that [names no list](sharded::lacks_list).
+pub(crate) const WITHOUT_LIST: &str =
+    "this meta-pin names no list of shards, so no peer keeps its content: unpin it, and pin or add the content again";
+
 impl Sharding {
     /// The roots that lack a part, each with its error. If no audit ends in time, they are those of the last one.
     pub(crate) async fn damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
         let _health_reports_it = self.catch_up().await;
         let findings = Arc::clone(&self.findings.lock());
-        if findings.missing.is_empty() { BTreeMap::new() } else { blocking(|| self.still_damaged(&findings)) }
+        if findings.missing.is_empty() && findings.without_list.is_empty() {
+            return BTreeMap::new();
+        }
+        blocking(|| {
+            let mut damaged = self.still_damaged(&findings);
+            damaged.extend(self.still_without_list(&findings).map(|root| (root.cid, (root, WITHOUT_LIST.to_owned()))));
+            damaged
+        })
     }
 
     /// What an audit finds. It is a problem too if it cannot read a list, or is due and does not end in time.
@@ -30,6 +41,7 @@ impl Sharding {
         let problems = blocking(|| {
             [
                 self.missing_shards(&findings),
+                self.roots_without_list(&findings),
                 self.shards_below_root(&findings),
                 self.leftover_shards(&findings),
                 self.unchecked(&findings, late),
@@ -71,6 +83,15 @@ impl Sharding {
         let roots = Vec::from_iter(self.still_damaged(findings).into_keys());
         let advice = "the cluster pins them again. If their blocks are gone, add the content again with --shard";
         problem(ProblemKind::MissingShards, "sharded pins that lack shards", &roots, advice)
+    }
+
+    fn still_without_list(&self, findings: &Findings) -> impl Iterator<Item = Pin> {
+        findings.without_list.iter().filter_map(|root| self.state.get(root).ok()?).filter(sharded::lacks_list)
+    }
+
+    fn roots_without_list(&self, findings: &Findings) -> Option<Problem> {
+        let roots = Vec::from_iter(self.still_without_list(findings).map(|root| root.cid));
+        problem(ProblemKind::MissingShards, "invalid sharded pins", &roots, WITHOUT_LIST)
     }
 
     fn shards_below_root(&self, findings: &Findings) -> Option<Problem> {

@@ -1,12 +1,21 @@
-//! Gives a root that lacks a part the status `pin_error`. A tracker sees single pins, and calls every root `sharded`.
+//! Reports a root that lacks a part: with the status `pin_error`, and to a client who extends it. A tracker sees single pins,
+//! and calls every root `sharded`.
 
 use crate::cluster::MainCluster;
 use crate::cluster::status::with_status;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
-use cluster_types::{Cid, GlobalPinInfo, PinInfo, PinInfoShort, TrackerStatus};
+use cluster_component::ports::sleep;
+use cluster_core::pinset::sharded::Whole;
+use cluster_types::{Cid, GlobalPinInfo, Pin, PinInfo, PinInfoShort, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The shards of an upload that has just ended get their first copies within this time.
+const ARRIVE_WITHIN: Duration = Duration::from_secs(10);
+
+const ASKED_EVERY: Duration = Duration::from_secs(1);
 
 /// The status of a pin at one peer, or at all.
 pub(in crate::cluster) trait Status: Send + Sized + 'static {
@@ -55,6 +64,25 @@ impl Status for GlobalPinInfo {
 }
 
 impl MainCluster {
+    /// Fails if an extension has kept shards that it did not ask for, and one has no copy. The content can have been added
+    /// again in the form of the extension, after these were collected.
+    pub(in crate::cluster) async fn check_kept_form(&self, extended: &Pin) -> Result<(), ClusterError> {
+        let Some(Whole { root, list }) = Whole::of(extended) else { return Ok(()) };
+        let due = self.parts.clock.now().mono + ARRIVE_WITHIN;
+        let mut lacking = self.sharding.shards_in(&list).await?;
+        loop {
+            lacking = self.without_copy(lacking).await?;
+            let Some(shard) = lacking.first() else { return Ok(()) };
+            if self.parts.clock.now().mono >= due {
+                return Err(ClusterError::Invalid(format!(
+                    "{root} is extended, but it is sharded in this cluster, and no present peer has its shard {shard}: start \
+                     the holders, or if the shard is lost, unpin {root} and repeat this command"
+                )));
+            }
+            sleep(&*self.parts.clock, ASKED_EVERY).await;
+        }
+    }
+
     pub(in crate::cluster) async fn with_damage<S: Status>(&self, mut status: S) -> S {
         let is_root = status.entries().any(|entry| entry.status == TrackerStatus::SHARDED);
         if let Some(cid) = status.cid().filter(|_| is_root)

@@ -2,7 +2,7 @@
 //! from it: each is decided from the root as it is *then*. So whoever changes the root last also leaves the parts right.
 //!
 //! `parts` changes these requests, `sweep` completes changes that were interrupted, and `damage` shows a root that lacks
-//! a part in its status.
+//! a part in its status, and fails its extension.
 
 mod damage;
 mod parts;
@@ -47,7 +47,9 @@ impl MainCluster {
             Ok(self.decide_sharded(order, before).await?.map(Either::Right))
         };
         match self.change_latest(asked, decide).await? {
-            Either::Left(extended) => self.finish_pin(extended).await.map(|_| Vec::new()),
+            Either::Left(extended) => {
+                self.check_kept_form(&self.finish_pin(extended).await?).await.map(|()| Vec::new())
+            }
             Either::Right(root) => self.finish_root(&root, &order.parts, order.hold.as_ref()).await,
         }
     }

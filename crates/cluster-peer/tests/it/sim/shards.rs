@@ -663,3 +663,42 @@ fn a_restore_and_an_extension_take_the_peers_that_there_are_and_get_the_others_l
         assert_eq!([&parts[0], &plain].map(|pin| world.pins()[&pin.cid].allocations.len()), [4, 4]);
     }
 }
+
+#[test]
+fn an_extension_in_another_form_fails_while_a_shard_has_no_copy() {
+    let mut world = Sharded::with(&[1]);
+    let other_cut = Pin { reference: Some(super::cluster::cid(9)), ..world.pins()[&root(1)].clone() };
+    let holders = world.pins()[&world.parts(1)[0]].allocations.clone();
+    let (holders, others): (Vec<_>, Vec<_>) = (0..3).partition(|at| holders.contains(&world.cluster.id(*at)));
+    let errors = |world: &Sharded| {
+        let purpose = Purpose::Extend;
+        let order =
+            ShardedOrder { root: other_cut.clone(), parts: Arc::default(), hold: None, uploader: None, purpose };
+        world.cluster.ask(others[0], move |c| async move {
+            let whole = c.request(Owner::SHARED, Pin::new(root(1), PinOptions::default()), purpose).await;
+            [whole.err(), c.pin_sharded(order).await.err()].map(|error| error.map(|it| it.to_string()))
+        })
+    };
+    assert_eq!(errors(&world), [None, None]);
+
+    holders.iter().for_each(|at| world.cluster.crash(*at));
+    world.cluster.run(60);
+
+    for error in errors(&world) {
+        assert!(error.as_ref().is_some_and(|text| text.contains("no present peer has its shard")), "{error:?}");
+    }
+}
+
+#[test]
+fn a_root_without_a_list_is_damaged() {
+    let world = Sharded::with(&[]);
+    let pin = Pin { kind: PinType::Meta, max_depth: 0, ..Pin::new(root(1), super::cluster::copies(1)) };
+
+    world.edit(vec![Edit::Request(Owner::SHARED, pin)]);
+
+    assert_eq!((world.health(), world.verdicts()), (Condition::Critical, [false; 4]));
+    let status = world.cluster.ask(1, |c| async move { c.status(&root(1)).await }).expect("a status");
+    assert!(status.peer_map.values().all(|at| at.status == TrackerStatus::PIN_ERROR), "{status:?}");
+    assert!(world.unpin(root(1)));
+    assert_eq!(world.health(), Condition::Ok);
+}
