@@ -167,7 +167,7 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
 
 async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {
     let old = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
-    let new = proxy.rpc.call::<Cluster::ResolveToPin>(Target::Local, to).await?;
+    let new = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to.clone()).await?;
     // If a pin is updated to itself, it must not be removed.
     let unpins = request.flag("unpin", true) && new != old;
     let is_like_kubo = proxy.is_like_kubo;
@@ -181,6 +181,7 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
         Ok(Successor { owner: Owner::SHARED, pin, ends: of_old.by_owner.keys().filter(ends).cloned().collect() })
     };
     proxy.rpc.call::<Cluster::Replace>(Target::Local, Replacement { old, new, choose: Arc::new(choose) }).await?;
+    proxy.rpc.call::<Cluster::NotePinnedPath>(Target::Local, to).await?;
     Ok(vec![old, new])
 }
 

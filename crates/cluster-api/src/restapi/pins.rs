@@ -308,13 +308,16 @@ pub(super) async fn pin_path(
     check_path(path)?;
     let options = options(api, request)?;
     let pinned = match Source::read(&options, body).await? {
-        Some(source) => {
-            let cid = api.rpc.call::<Cluster::ResolveToPin>(Target::Local, path.to_owned()).await;
-            source.update(&api.rpc, Pin::new(cid.map_err(|error| answer::failure(&error))?, options)).await
-        }
+        Some(source) => update_to_path(&api.rpc, source, path, options).await,
         None => api.rpc.call::<Cluster::PinPath>(Target::Local, (path.to_owned(), options)).await,
     };
     Ok(answer::written(pinned, write_pin))
+}
+
+async fn update_to_path(rpc: &Rpc, source: Source, path: &str, options: PinOptions) -> Result<Pin, RpcError> {
+    let cid = rpc.call::<IPFSConnector::Resolve>(Target::Local, path.to_owned()).await?;
+    let pin = source.update(rpc, Pin::new(cid, options)).await?;
+    rpc.call::<Cluster::NotePinnedPath>(Target::Local, path.to_owned()).await.map(|()| pin)
 }
 
 pub(super) async fn unpin(api: &RestApi, hash: &str, body: RequestBody) -> Result<Answer, Answer> {

@@ -30,9 +30,9 @@ pub trait Pins: Send + Sync + 'static {
     /// Resolves a path, and pins the CID that it resolves to.
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError>;
 
-    /// Resolves a path whose CID the caller is about to pin. The unpin of the path then means that pin, also if the path
-    /// was a followed name.
-    async fn resolve_to_pin(&self, path: &str) -> Result<Cid, ClusterError>;
+    /// Call this after pinning the CID of a path. The unpin of the path then means that pin, also if the path was a followed
+    /// name.
+    async fn note_pinned_path(&self, path: &str) -> Result<(), ClusterError>;
 
     /// Changes some options of a pin, and returns it.
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError>;

@@ -318,8 +318,8 @@ rpc_table! {
         Closed unary Shards (CidOf) -> Vec<PinOf> = for pins |_c, root| pins.shards(root);
         /// Resolves a path, and pins the CID that it resolves to.
         Closed unary PinPath ((String, PinOptions)) -> PinOf = for pins |_c, (path, options)| pins.pin_path(&path, options);
-        /// Resolves a path whose CID the caller is about to pin.
-        Closed unary ResolveToPin (String) -> CidOf = for pins |_c, path| pins.resolve_to_pin(&path);
+        /// Records that the caller has pinned the CID of a path.
+        Closed unary NotePinnedPath (String) -> () = for pins |_c, path| pins.note_pinned_path(&path);
         /// Changes some options of a pin.
         Closed unary PinSet ((CidOf, PinChange)) -> PinOf = for pins |_c, (cid, change)| pins.pin_set(cid, change);
         /// Removes a pin.

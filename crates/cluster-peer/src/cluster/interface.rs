@@ -46,8 +46,8 @@ impl Pins for MainCluster {
         self.resolve_and_pin(path, options).await
     }
 
-    async fn resolve_to_pin(&self, path: &str) -> Result<Cid, ClusterError> {
-        self.resolve_plainly(path).await
+    async fn note_pinned_path(&self, path: &str) -> Result<(), ClusterError> {
+        self.log_plain_pin(path).await
     }
 
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {

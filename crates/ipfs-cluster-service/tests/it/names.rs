@@ -89,3 +89,27 @@ fn proc_every_plain_pin_of_a_name_that_was_followed_ends_with_the_unpin_of_that_
         assert!(!node.peer.ctl(&["pin", "ls"]).stdout.contains(&target), "{way}");
     }
 }
+
+#[test]
+fn proc_a_refused_pin_of_a_name_that_was_followed_does_not_let_its_unpin_remove_other_pins() {
+    let node = Node::start(|_| {});
+    let target = node.put("target");
+    let name = node.json(&format!("name/publish?arg={target}&allow-offline"));
+    let path = &format!("/ipns/{}", name["Name"].as_str().expect("a name"));
+    let list = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&list, path).unwrap();
+
+    let codes = [
+        &["add", "--follow", "--no-status", path][..],
+        &["rm", "--wait", path],
+        &["add", "--no-status", &target],
+        &["add", "--replication=2", path],
+        &["add", "--replication=2", "--file", list.path().to_str().unwrap()],
+        &["update", "bafkqaaa", path],
+        &["rm", path],
+    ]
+    .map(|args| node.peer.ctl(&[&["pin"], args].concat()).code);
+
+    assert_eq!(codes, [0, 0, 0, 2, 1, 2, 2]);
+    assert!(node.peer.ctl(&["pin", "ls"]).stdout.contains(&target));
+}

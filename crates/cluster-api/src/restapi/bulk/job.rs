@@ -43,39 +43,49 @@ pub(super) struct Job {
     pub(super) sharded: Sharded,
 }
 
-impl Line<Cid> {
+/// The content of a line.
+pub(super) struct Resolved {
+    cid: Cid,
+    /// The path, if the line has one.
+    path: Option<String>,
+}
+
+impl Line<Resolved> {
     pub(super) fn cid(&self) -> Option<Cid> {
-        self.fields.as_ref().ok().map(|(cid, _)| *cid)
+        self.fields.as_ref().ok().map(|(content, _)| content.cid)
     }
 }
 
 impl Job {
-    pub(super) async fn resolve_line(self: Arc<Self>, line: Line) -> Line<Cid> {
+    pub(super) async fn resolve_line(self: Arc<Self>, line: Line) -> Line<Resolved> {
         let fields = match line.fields {
-            Ok((Content::Cid(cid), pairs)) => Ok((cid, pairs)),
-            Ok((Content::Path(path), pairs)) => Box::pin(self.resolve(path)).await.map(|cid| (cid, pairs)),
+            Ok((Content::Cid(cid), pairs)) => Ok((Resolved { cid, path: None }, pairs)),
+            Ok((Content::Path(path), pairs)) => {
+                Box::pin(self.resolve(path.clone())).await.map(|cid| (Resolved { cid, path: Some(path) }, pairs))
+            }
             Err(error) => Err(error),
         };
         Line { number: line.number, fields }
     }
 
-    pub(super) async fn apply(self: Arc<Self>, line: Line<Cid>, mut turn: Option<Turn>) -> LineResult {
+    pub(super) async fn apply(self: Arc<Self>, line: Line<Resolved>, mut turn: Option<Turn>) -> LineResult {
         let cid = line.cid();
         let changed = async {
-            let (cid, pairs) = line.fields?;
+            let (content, pairs) = line.fields?;
             if let Some(turn) = &mut turn {
                 turn.wait().await;
             }
             // What is rare and large is in a box.
             match self.action {
                 Action::Pin if first(&pairs, REQUESTS).len() > LARGE_BYTES => {
-                    Box::pin(self.pin_alone(line.number, cid, pairs)).await
+                    Box::pin(self.pin_alone(line.number, content, pairs)).await
                 }
-                Action::Pin => self.pin(line.number, cid, pairs).await,
+                Action::Pin => self.pin(line.number, content, pairs).await,
                 Action::Unpin => {
-                    self.rpc.call::<Cluster::Unpin>(Target::Local, cid).await.map(drop).map_err(|error| error.message)
+                    let unpinned = self.rpc.call::<Cluster::Unpin>(Target::Local, content.cid).await;
+                    unpinned.map(drop).map_err(|error| error.message)
                 }
-                Action::DryRun => self.check_unpin(cid).await,
+                Action::DryRun => self.check_unpin(content.cid).await,
             }
         };
         let error: String = changed.await.err().unwrap_or_default();
@@ -88,26 +98,21 @@ impl Job {
                 "the name can have changed since it was pinned: list the CID, or use `pin rm` with the name".into()
             );
         }
-        let resolving = async {
-            match self.action {
-                Action::Pin => self.rpc.call::<Cluster::ResolveToPin>(Target::Local, path).await,
-                Action::Unpin | Action::DryRun => self.rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await,
-            }
-        };
+        let resolving = self.rpc.call::<IPFSConnector::Resolve>(Target::Local, path);
         let late = |_| format!("the path was not resolved within {} s: list its CID", RESOLVE_MAX.as_secs());
         tokio::time::timeout(RESOLVE_MAX, resolving).await.map_err(late)?.map_err(|error| error.message)
     }
 
     /// This is a task, so that it does not keep its turn while its client is not reading.
-    async fn pin_alone(self: Arc<Self>, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
+    async fn pin_alone(self: Arc<Self>, line: u64, content: Resolved, pairs: Pairs) -> Result<(), String> {
         let task = tokio::spawn(patience::carry(async move {
             let _turn = LARGE_REQUESTS.acquire().await;
-            self.pin(line, cid, pairs).await
+            self.pin(line, content, pairs).await
         }));
         AbortOnDropHandle::new(task).await.map_err(|error| error.to_string())?
     }
 
-    async fn pin(&self, line: u64, cid: Cid, pairs: Pairs) -> Result<(), String> {
+    async fn pin(&self, line: u64, Resolved { cid, path }: Resolved, pairs: Pairs) -> Result<(), String> {
         let (requests, expired) = self.requests(&pairs)?;
         let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data
@@ -134,6 +139,9 @@ impl Job {
             None if self.sharded.replaces(&cid, line) => names_of(&pin).lost_with_shards().map_or(Ok(()), Err),
             None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
         }?;
+        if let Some(path) = path {
+            self.rpc.call::<Cluster::NotePinnedPath>(Target::Local, path).await.map_err(|error| error.message)?;
+        }
         // An extension is made also if there are too few peers. Its client must still learn that.
         if self.purpose == Purpose::Extend
             && let Some((allocated, minimum)) = self.shortage(cid).await.map_err(|error| error.message)?

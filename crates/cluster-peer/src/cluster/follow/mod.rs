@@ -18,7 +18,7 @@ use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests};
+use cluster_types::{Owner, Pin, PinOptions, Purpose, Requests};
 use name::Name;
 
 /// What becomes of a name that loses its last version.
@@ -35,7 +35,8 @@ impl MainCluster {
         self.pin_log.refuse_if_follower()?;
         let Some((asked, name)) = followed_path(path).and_then(|name| Some((Followed::of(&options, &name)?, name)))
         else {
-            return self.log_pin(Pin::new(self.resolve_plainly(path).await?, options)).await;
+            let pin = self.log_pin(Pin::new(self.parts.connector.resolve(path).await?, options)).await?;
+            return self.log_plain_pin(path).await.map(|()| pin);
         };
         let pin = Pin::new(self.parts.connector.resolve(path).await?, options);
         let path = name;
@@ -47,13 +48,10 @@ impl MainCluster {
         self.as_logged(&Owner::followed(&path), self.noted(logged)).await
     }
 
-    /// Resolves a path that is about to be pinned without being followed.
-    pub(super) async fn resolve_plainly(&self, path: &str) -> Result<Cid, ClusterError> {
-        let cid = self.parts.connector.resolve(path).await?;
-        if let Some(path) = followed_path(path) {
-            self.pin_log.log_records(self.read_name(&path)?.following.pin_plainly()).await?;
-        }
-        Ok(cid)
+    /// Records that a path was pinned without being followed. After a refused pin, its unpin would remove the pin of another client.
+    pub(super) async fn log_plain_pin(&self, path: &str) -> Result<(), ClusterError> {
+        let Some(path) = followed_path(path) else { return Ok(()) };
+        self.pin_log.log_records(self.read_name(&path)?.following.pin_plainly()).await
     }
 
     /// Makes a pin the latest version, and gives its terms and its labels to the name. The earlier versions get the terms, and

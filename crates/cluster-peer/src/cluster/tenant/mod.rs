@@ -74,11 +74,12 @@ impl Pins for TenantView {
     }
 
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
-        self.pin(Pin::new(self.resolve_to_pin(path).await?, options)).await
+        self.pin(Pin::new(self.cluster.parts.connector.resolve(path).await?, options)).await
     }
 
-    async fn resolve_to_pin(&self, path: &str) -> Result<Cid, ClusterError> {
-        Ok(self.cluster.parts.connector.resolve(path).await?)
+    /// The unpin of a tenant removes only their own request, and needs no record.
+    async fn note_pinned_path(&self, _: &str) -> Result<(), ClusterError> {
+        Ok(())
     }
 
     async fn request(&self, _: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
