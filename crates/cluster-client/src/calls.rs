@@ -231,6 +231,14 @@ impl Client {
         self.object(Ask::get(format!("/allocations/{cid}"))).await
     }
 
+    /// Returns a pin with its requests. From a peer of the reference or of an earlier version, it is plain.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn requests(&self, cid: &Cid) -> Result<StateEntry, ClientError> {
+        self.object(Ask::get(format!("/allocations/{cid}?requests=true"))).await
+    }
+
     /// Returns the pins of the shards of a root. Content that is not sharded has none.
     ///
     /// # Errors

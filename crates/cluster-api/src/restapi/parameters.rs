@@ -133,7 +133,7 @@ pub(super) mod search {
     pub(crate) const CURRENT: Parameter<Boolean> =
         flag("current", "Wait for the changes that the peer has missed, and fail if they do not come");
     pub(crate) const REQUESTS: Parameter<Boolean> =
-        flag("requests", "List all pins as in an export, with the field `requests`");
+        flag("requests", "Return pins as in an export, with the field `requests`");
     pub(crate) const STATUS: Parameter<Text> =
         text("status", "Only pins with one of these statuses at some peer, separated by commas");
     pub(crate) const SIZE_MIN: Parameter<Integer> = integer("size-min", 0, u64::MAX, SIZE);
@@ -175,6 +175,7 @@ pub(super) mod search {
     ];
 
     pub(crate) const PINS: Group = &[&FILTER, &LOCAL, &REQUESTS, &CURRENT, &SIZES];
+    pub(crate) const PIN: Group = &[&REQUESTS];
     pub(crate) const STATUSES: Group = &[&LOCAL, &FILTER, &CIDS];
 }
 

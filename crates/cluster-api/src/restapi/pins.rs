@@ -76,14 +76,16 @@ fn only<T: Send + 'static>(
     filtered.filter(|page| std::future::ready(!matches!(page, Ok(items) if items.is_empty()))).boxed()
 }
 
-pub(super) async fn allocation(api: &RestApi, hash: &str) -> Answer {
-    match query::cid(hash) {
-        Ok(cid) => {
-            let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await;
-            answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
+pub(super) async fn allocation(api: &RestApi, hash: &str, request: &ApiRequest) -> Result<Answer, Answer> {
+    let cid = query::cid(hash)?;
+    if REQUESTS.read(&request.query).map_err(|error| bad_request(error.0))? {
+        let requests = api.rpc.call::<Cluster::Requests>(Target::Local, cid).await;
+        if !requests.as_ref().is_ok_and(|requests| requests.by_owner.is_empty()) {
+            return Ok(answer::written(requests.map(StateEntry::from), StateEntry::write_line));
         }
-        Err(refusal) => refusal,
     }
+    let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await;
+    Ok(answer::written(naming_pinned_form(api, cid, pin).await, write_pin))
 }
 
 pub(super) async fn shards(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {

@@ -66,7 +66,7 @@ table::routes! {
     DrainProgress: GET [Is("peers"), Any, Is("drain")] READ,
     Add: POST [Is("add")] PIN_OWN takes [pin::OPTIONS, pin::ADD],
     Allocations: GET [Is("allocations")] READ_OWN takes [search::CONDITIONS, search::SEARCH, search::PINS],
-    Allocation: GET [Is("allocations"), Any] READ_OWN,
+    Allocation: GET [Is("allocations"), Any] READ_OWN takes [search::PIN],
     StatusAll: GET [Is("pins")] READ_OWN takes [search::CONDITIONS, search::SEARCH, search::STATUSES],
     Recover: POST [Is("pins"), Any, Is("recover")] PIN_OWN takes [SCOPE],
     RecoverAll: POST [Is("pins"), Is("recover")] PIN takes [SCOPE],

@@ -210,7 +210,7 @@ impl RestApi {
             Route::TokenRevoke => token_routes::revoke(access, &request, argument).await.unwrap_or_else(refuse),
             Route::RepoGc => peers::repo_gc(self, &request).await,
             Route::Allocations => pins::allocations(self, &request).await,
-            Route::Allocation => pins::allocation(self, argument).await,
+            Route::Allocation => pins::allocation(self, argument, &request).await.unwrap_or_else(|refusal| refusal),
             Route::StatusAll => pins::status_all(self, &request).await,
             Route::Status => pins::status(self, argument, &request).await,
             Route::Recover => pins::recover(self, argument, &request).await,
