@@ -55,11 +55,15 @@ fn allocations(text: &str, bad: BadAllocations) -> Result<Option<Vec<PeerId>>, F
     Ok(Some(read.into_iter().flatten().collect()))
 }
 
+pub(super) fn now() -> Timestamp {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp::from_unix(i64::try_from(now.as_secs()).unwrap_or(i64::MAX), now.subsec_nanos())
+}
+
 /// The time that is this far in the future. A negative duration is in the past, which the peer refuses.
 pub(super) fn expiry(text: &str) -> Result<Timestamp, Failure> {
     let span: GoDuration = text.parse().doing("parsing expire-in")?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = Timestamp::from_unix(i64::try_from(now.as_secs()).unwrap_or(i64::MAX), now.subsec_nanos());
+    let now = now();
     if span.0 >= 0 {
         return Ok(now.saturating_add(span.get()));
     }

@@ -72,7 +72,7 @@ fn proc_an_import_leaves_the_pins_that_a_client_makes_meanwhile() {
     let (late, expiring): (Vec<u16>, Vec<u16>) = (0..990).partition(|number| number % 10 == 0);
     add(&old, &Vec::from_iter(0..990), "--name=old");
     // The warnings about these fill the pipe, so the import waits between its lookups and its list.
-    add(&new, &expiring, "--expire-in=1h");
+    add(&new, &expiring, "--expire-in=8h30m");
     let url = format!("http://127.0.0.1:{}", pinsvc::port(homes[0].path()));
     let args = ["--host", &new.api, "pin", "import", "--no-wait", "--expire-in=9h", "--service", &url];
     let mut import =
@@ -112,4 +112,18 @@ fn proc_an_existing_pin_that_does_not_keep_the_content_has_not_arrived() {
     let run = new.ctl(&["pin", "import", "--stall-timeout", "0s", "--service", &url]);
 
     assert!(run.code == 1 && run.stdout.contains(&root) && run.stdout.contains("pin expires at"), "{run:?}");
+}
+
+#[test]
+fn proc_an_import_that_expires_can_be_repeated_but_takes_no_pin_that_ends_much_sooner() {
+    let [old_home, new_home] = [(); 2].map(|()| tempfile::tempdir().expect("home"));
+    let old = Peer::with(old_home.path(), &FakeKubo::start());
+    let new = Peer::with(new_home.path(), &FakeKubo::start());
+    ok(&old, &["pin", "add", "--no-status", &cid(1)]);
+    let url = format!("http://127.0.0.1:{}", pinsvc::port(old_home.path()));
+
+    let codes =
+        ["10h", "10h", "12h"].map(|life| new.ctl(&["pin", "import", "--service", &url, "--expire-in", life]).code);
+
+    assert_eq!(codes, [0, 0, 1]);
 }

@@ -1,13 +1,13 @@
 //! Adds the pins of a page that the cluster lacks. Existing pins stay as they are, so each is looked up.
 
-use super::end::{End, read_ends};
+use super::end::End;
 use super::report::{Lost, Meter};
 use crate::format::human;
 use cluster_client::pinning_service::{InvalidPin, RemotePin};
 use cluster_client::{Client, ClientError};
-use cluster_types::{Cid, Pin, PinOptions};
+use cluster_types::{Cid, PinOptions};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 /// How many pins are looked up at a time. Each takes one of the peer's connections.
 const LOOKUPS_AT_ONCE: usize = 32;
@@ -20,8 +20,8 @@ pub(super) struct Import<'a> {
     options: PinOptions,
     /// The CIDs that are in `pinned` or `lost`.
     seen: HashSet<Cid>,
-    /// Read when the first pin exists already.
-    ends: Option<HashMap<Cid, End>>,
+    /// What an existing pin must reach.
+    needed: End,
     /// The number of requests at the service.
     pub(super) listed: u64,
     /// The pins that are in the pinset, new or not.
@@ -36,7 +36,8 @@ pub(super) struct Import<'a> {
 impl<'a> Import<'a> {
     pub(super) fn new(client: &'a Client, options: PinOptions) -> Self {
         let (seen, pinned, lost) = Default::default();
-        Self { client, options, seen, ends: None, listed: 0, pinned, lost, added: 0, existing: 0, repeated: 0 }
+        let needed = End::needed(options.expire_at, super::options::now());
+        Self { client, options, seen, needed, listed: 0, pinned, lost, added: 0, existing: 0, repeated: 0 }
     }
 
     pub(super) async fn add(
@@ -49,7 +50,7 @@ impl<'a> Import<'a> {
         let mut found = stream::iter(pins).map(|pin| look_up(client, pin)).buffered(LOOKUPS_AT_ONCE);
         while let Some((pin, existing)) = found.try_next().await? {
             match existing {
-                Some(existing) => self.keep(pin, existing, meter).await?,
+                Some(existing) => self.keep(&pin, existing, meter),
                 None => new.push(pin),
             }
         }
@@ -82,32 +83,25 @@ impl<'a> Import<'a> {
     }
 
     /// Leaves a pin as it is, but reports if none of its requests promises as much as the service's.
-    async fn keep(&mut self, pin: RemotePin, existing: Pin, meter: &Meter) -> Result<(), ClientError> {
-        let ends = match &self.ends {
-            Some(ends) => ends,
-            None => self.ends.insert(read_ends(self.client).await?),
-        };
-        let asked = self.options.expire_at;
-        match ends.get(&pin.cid).copied().unwrap_or_else(|| End::of(&existing)) {
-            End::Direct => self.lose(&pin, "the cluster pins only its root block (`pin add` pins all of it)".into()),
+    fn keep(&mut self, pin: &RemotePin, end: End, meter: &Meter) {
+        match end {
+            End::Direct => self.lose(pin, "the cluster pins only its root block (`pin add` pins all of it)".into()),
             End::NextVersion => {
-                self.lose(&pin, format!("the cluster pins all of it only for a followed name ({KEPT_BY})"))
+                self.lose(pin, format!("the cluster pins all of it only for a followed name ({KEPT_BY})"))
             }
-            End::At(end) if asked.is_zero() => {
-                self.lose(&pin, format!("the cluster's pin expires at {end} ({KEPT_BY})"))
+            End::At(at) if end < self.needed => {
+                self.lose(pin, format!("the cluster's pin expires at {at} ({KEPT_BY})"))
             }
-            end => {
-                // That is so for each pin of an import that is repeated.
-                if let End::At(end) = end
-                    && end < asked
+            End::At(_) | End::Never => {
+                if let End::At(at) = end
+                    && at < self.options.expire_at
                 {
-                    meter.warn(&format!("{}: the cluster's pin expires at {end}", pin.cid));
+                    meter.warn(&format!("{}: the cluster's pin expires at {at}", pin.cid));
                 }
                 self.existing += 1;
                 self.pinned.push(pin.cid);
             }
         }
-        Ok(())
     }
 
     async fn pin(&mut self, pins: &[RemotePin], meter: &Meter) -> Result<(), ClientError> {
@@ -140,9 +134,9 @@ impl<'a> Import<'a> {
     }
 }
 
-async fn look_up(client: &Client, pin: RemotePin) -> Result<(RemotePin, Option<Pin>), ClientError> {
-    match client.allocation(&pin.cid).await {
-        Ok(existing) => Ok((pin, Some(existing))),
+async fn look_up(client: &Client, pin: RemotePin) -> Result<(RemotePin, Option<End>), ClientError> {
+    match client.requests(&pin.cid).await {
+        Ok(existing) => Ok((pin, Some(End::of(&existing)))),
         // A reverse proxy can answer 404 for a pin that exists.
         Err(error) if error.is_not_pinned() => Ok((pin, None)),
         Err(error) => Err(error),

@@ -2,7 +2,7 @@
 
 use super::report::{Lost, Meter};
 use cluster_client::{Client, ClientError};
-use cluster_types::{Cid, GlobalPinInfo, PinInfoShort, TrackerStatus};
+use cluster_types::{Cid, GlobalPinInfo, PeerId, PinInfoShort, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -51,21 +51,45 @@ pub(super) async fn wait(client: &Client, cids: Vec<Cid>, stall_timeout: Duratio
     }
 }
 
-/// The status of a root says nothing about its content, so one of its shards that has no copy stands in for it.
+/// The statuses of some pins. That of a root says nothing about its content, so it is replaced.
 async fn content_statuses(client: &Client, cids: &[Cid]) -> Result<Vec<GlobalPinInfo>, ClientError> {
     let mut infos = statuses(client, cids).await?;
     for info in infos.iter_mut().filter(|info| has_status(info, TrackerStatus::SHARDED)) {
         let Some(root) = info.cid else { continue };
-        let shards: Vec<Cid> = client.shards(&root).await?.map_ok(|shard| shard.cid).try_collect().await?;
-        for group in groups(&shards) {
-            let mut of_shards = statuses(client, &group).await?.into_iter();
-            if let Some(lacking) = of_shards.find(|shard| !has_status(shard, TrackerStatus::PINNED)) {
-                info.peer_map = lacking.peer_map;
-                break;
-            }
+        match status_of_shards(client, &root, info).await {
+            Ok(peer_map) => info.peer_map = peer_map,
+            Err(error @ ClientError::Transport(_)) => return Err(error),
+            Err(error) => info.peer_map.values_mut().for_each(|at| {
+                at.status = TrackerStatus::CLUSTER_ERROR;
+                at.error = format!("cannot check its shards: {}", without_query(&error));
+            }),
         }
     }
     Ok(infos)
+}
+
+/// The status of a shard that has no copy, or else of any shard.
+async fn status_of_shards(
+    client: &Client,
+    root: &Cid,
+    of_root: &GlobalPinInfo,
+) -> Result<BTreeMap<PeerId, PinInfoShort>, ClientError> {
+    // The list leaves out shards that have lost their pins. The root has an error then.
+    if let Some(failed) = of_root.peer_map.values().find(|at| at.status == TrackerStatus::PIN_ERROR) {
+        return Err(ClientError::Answer(failed.error.clone()));
+    }
+    let shards: Vec<Cid> =
+        in_time(async { client.shards(root).await?.map_ok(|shard| shard.cid).try_collect().await }).await?;
+    let mut last = None;
+    for group in groups(&shards) {
+        for shard in statuses(client, &group).await? {
+            if !has_status(&shard, TrackerStatus::PINNED) {
+                return Ok(shard.peer_map);
+            }
+            last = Some(shard.peer_map);
+        }
+    }
+    last.ok_or_else(|| ClientError::Answer("it has no shards".into()))
 }
 
 /// Whether any peer has one of these statuses.
@@ -93,7 +117,10 @@ fn groups<'a>(cids: impl IntoIterator<Item = &'a Cid>) -> Vec<Vec<Cid>> {
 }
 
 async fn statuses(client: &Client, cids: &[Cid]) -> Result<Vec<GlobalPinInfo>, ClientError> {
-    let read = async { client.status_all("", cids, false).await?.try_collect().await };
+    in_time(async { client.status_all("", cids, false).await?.try_collect().await }).await
+}
+
+async fn in_time<T>(read: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
     tokio::time::timeout(ANSWER_MAX, read).await.unwrap_or_else(|_| Err(ClientError::Transport("timed out".into())))
 }
 
@@ -127,7 +154,7 @@ impl Waiting {
         let mut has_moved = false;
         for info in infos {
             let Some((cid, pending)) = info.cid.and_then(|cid| Some((cid, self.0.get_mut(&cid)?))) else { continue };
-            if has_status(info, TrackerStatus::PINNED | TrackerStatus::SHARDED) {
+            if has_status(info, TrackerStatus::PINNED) {
                 self.0.remove(&cid);
                 has_moved = true;
                 continue;
@@ -163,7 +190,7 @@ fn status(info: &GlobalPinInfo) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{PeerId, PinProgress};
+    use cluster_types::PinProgress;
 
     fn cid(number: u8) -> Cid {
         Cid::from_bytes(&[&[1, 0x55, 0x12, 32][..], &[number; 32]].concat()).expect("a CID")
