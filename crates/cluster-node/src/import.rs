@@ -369,9 +369,13 @@ mod tests {
     #[test]
     fn a_line_with_few_keys_gives_the_pin_that_a_pin_add_would() {
         let overrides = Overrides::default().with_defaults(cluster_core::pinset::DefaultFactors { min: 2, max: 3 });
-        for (keys, max_depth) in
-            [("", -1), (r#","mode":"recursive""#, -1), (r#","mode":"direct""#, 0), (r#","max_depth":0"#, 0)]
-        {
+        for (keys, max_depth) in [
+            ("", -1),
+            (r#","mode":"recursive""#, -1),
+            (r#","mode":"direct""#, 0),
+            (r#","max_depth":0"#, 0),
+            (r#","type":"meta-pin","mode":"direct""#, -1),
+        ] {
             let line = format!(r#"{{"cid":"{}"{keys}}}"#, cid(0));
 
             let mut rows = Checked::read(&mut line.as_bytes(), &overrides).and_then(Checked::into_rows).expect("read");
@@ -410,9 +414,6 @@ mod tests {
 
         let text = fault(&json(1, &"n".repeat(PIN_BYTES_MAX + 2 * INPUT_BYTES)));
         assert!(text.contains("pin 1 of the import is invalid: line 1: it is larger than 8388608 bytes"), "{text}");
-
-        let text = fault(&[json(1, ""), json(2, "").replace('}', r#","type":"meta-pin"}"#)].concat());
-        assert!(text.contains("pin 2") && text.contains("a meta-pin needs the list"), "{text}");
 
         let text = fault(&json(1, "").replace('}', ""));
         assert!(text.contains("pin 1") && text.contains("EOF while parsing"), "{text}");

@@ -5,8 +5,9 @@ pub mod fuzzing;
 
 use crate::state::OfflineError;
 use cluster_component::text::{json_problem, newlines, utf8_or_windows};
+use cluster_core::pinset::sharded;
 use cluster_types::{Pin, PinMode, PinType, StateEntry};
-use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::cell::LazyCell;
 use std::io::Read;
@@ -131,12 +132,12 @@ fn with_requests(pin: Pin, text: &[u8]) -> serde_json::Result<StateEntry> {
     let text = utf8_or_windows(text);
     let mut entry = if text.contains("\"requests\"") { serde_json::from_str(&text)? } else { pin.into() };
     match &mut entry {
-        StateEntry::Pin(pin) => complete(pin, || serde_json::from_str(&text).ok())?,
+        StateEntry::Pin(pin) => complete(pin, || serde_json::from_str(&text).ok()),
         StateEntry::Requests(requests) => {
             let line = LazyCell::new(|| serde_json::from_str::<Value>(&text).unwrap_or_default());
             for (owner, pin) in &mut requests.by_owner {
                 let is_own = |request: &&Value| request["owner"].as_str().unwrap_or_default() == owner.as_str();
-                complete(pin, || Some(line["requests"].as_array()?.iter().rfind(is_own)?["pin"].clone()))?;
+                complete(pin, || Some(line["requests"].as_array()?.iter().rfind(is_own)?["pin"].clone()));
             }
         }
         StateEntry::Record(..) => {}
@@ -145,7 +146,7 @@ fn with_requests(pin: Pin, text: &[u8]) -> serde_json::Result<StateEntry> {
 }
 
 /// Gives a pin the type and the depth that keep its content. Only the depth is stored, and its default would keep one block.
-fn complete(pin: &mut Pin, json: impl FnOnce() -> Option<Value>) -> serde_json::Result<()> {
+fn complete(pin: &mut Pin, json: impl FnOnce() -> Option<Value>) {
     if pin.kind == PinType::Bad {
         pin.kind = PinType::Data;
     }
@@ -153,14 +154,11 @@ fn complete(pin: &mut Pin, json: impl FnOnce() -> Option<Value>) -> serde_json::
     let is_direct =
         |pin: &Pin| pin.max_depth == 0 && (pin.options.mode == PinMode::Direct || json().is_some_and(has_only_depth));
     match pin.kind {
-        PinType::Meta if pin.reference.is_none() => {
-            return Err(serde_json::Error::custom("a meta-pin needs the list of its shards as its reference"));
-        }
+        PinType::Meta if sharded::lacks_list(pin) => *pin = sharded::as_whole(pin),
         PinType::Shard if pin.max_depth == 0 => pin.max_depth = 1,
         PinType::Data if !is_direct(pin) => pin.max_depth = -1,
         _ => {}
     }
-    Ok(())
 }
 
 /// Returns the first value of a text, and its length.
