@@ -3,6 +3,7 @@
 use crate::catalog::{self, Catalog, Placed};
 use crate::error::Result;
 use bytes::Bytes;
+use cluster_core::pinset::sharded::lacks_list;
 use cluster_types::{Cid, Pin, PinType};
 use dag::links::{self, links_of};
 
@@ -18,13 +19,18 @@ pub(crate) struct Walk<'a> {
 impl<'a> Walk<'a> {
     pub(crate) fn new(catalog: &'a Catalog, pin: &Pin) -> Self {
         let (root, depth) = extent(pin);
-        Self { catalog, blocks: links::Walk::to_depth(*root, depth), lacking: 0, first_lack: String::new() }
+        let mut walk =
+            Self { catalog, blocks: links::Walk::to_depth(*root, depth), lacking: 0, first_lack: String::new() };
+        if lacks_list(pin) {
+            walk.lacks(root, "is pinned as sharded content without a list of shards (unpin it, and pin it again)");
+        }
+        walk
     }
 
     /// A key that is the same for pins that need the same blocks.
     pub(crate) fn key(pin: &Pin) -> Vec<u8> {
         let (root, depth) = extent(pin);
-        [&catalog::key(&root)[..], &depth.unwrap_or(u32::MAX).to_be_bytes()].concat()
+        [&catalog::key(&root)[..], &depth.unwrap_or(u32::MAX).to_be_bytes(), &[lacks_list(pin).into()]].concat()
     }
 
     /// The next block, depth first, and its place if it has one. The caller then calls [`follow`](Self::follow) or

@@ -140,7 +140,11 @@ impl Restorer<'_> {
             saved.by_owner.into_iter().filter(|(owner, _)| !existing.by_owner.contains_key(owner)).collect();
         let mut all = Requests { allocations: saved.allocations, by_owner: existing.by_owner.clone() };
         all.by_owner.extend(to_log.iter().cloned());
+        let needs_more = combined.max_depth != 0;
         let pin = all.pin().unwrap_or(combined);
+        if needs_more && pin.max_depth == 0 {
+            return Err(failure("it is already pinned, but only its root block (unpin it first)".into()));
+        }
         let (holders, is_stored) = self.holders(&existing, &pin).await?;
         if is_stored {
             return self.log_stored(to_log, &existing.allocations).await;

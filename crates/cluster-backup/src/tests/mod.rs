@@ -55,6 +55,14 @@ async fn a_direct_pin_does_not_stand_for_the_blocks_below_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_root_without_a_list_makes_a_backup_incomplete() {
+    let world = World::with(&[1]);
+    *world.pins.borrow_mut() = vec![Pin { kind: cluster_types::PinType::Meta, max_depth: 0, ..pin(1) }];
+
+    assert_eq!(world.create(1).await.unwrap().state, BackupState::Incomplete);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dag_that_repeats_its_nodes_is_walked_once() {
     let world = World::with(&[]);
     let mut top = *Cid::from_bytes(&[1, 0x55, 0, 1, 7]).unwrap();

@@ -209,3 +209,19 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     fs::remove_dir_all(folder.path().join("packs")).expect("removed");
     second.ctl(3, &format!("backup restore {UNKNOWN}"));
 }
+
+#[test]
+fn proc_a_direct_pin_does_not_pass_for_the_recursive_one_of_a_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = cluster.add(1, 600_000, "--name=file");
+    let cid = cid_of(&files);
+    cluster.ctl(0, &format!("pin add --no-status {cid}"));
+    cluster.totals("create");
+    cluster.ctl(0, &format!("pin rm {cid}"));
+    cluster.ctl(0, &format!("pin add --mode direct --wait {cid}"));
+
+    let failed = cluster.ctl(3, "backup restore");
+
+    assert!(failed.contains("only its root block"), "{failed}");
+}
