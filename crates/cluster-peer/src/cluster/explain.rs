@@ -6,7 +6,7 @@ use crate::usage::known;
 use cluster_component::component::Pins;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::sharded::is_below_root;
+use cluster_core::pinset::sharded::{is_below_root, lacks_list};
 use cluster_types::copies::{Counting, PeerCopy, needed};
 use cluster_types::explain::explain;
 use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, TrackerStatus};
@@ -30,6 +30,10 @@ impl MainCluster {
                 Err(_) => format!("The list of the shards cannot be read: see `ipfs-cluster-ctl explain {top}`."),
             };
             explanation.summary = format!("{shards} {}", explanation.summary);
+        }
+        if pin.as_ref().is_some_and(lacks_list) {
+            explanation.summary = "The content is not kept: unpin it, and pin or add it again.".into();
+            explanation.peers.iter_mut().for_each(|peer| peer.advice.clear());
         }
         if let Err(denied) = self.parts.connector.check_allowed(&cid) {
             explanation.summary = format!("{} At this peer, {denied}.", explanation.summary);

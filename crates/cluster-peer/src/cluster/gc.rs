@@ -132,7 +132,7 @@ impl MainCluster {
     /// Fails while the pins of the daemon lack content that the pinset wants.
     pub(super) async fn check_collectable(&self) -> Result<(), ClusterError> {
         self.wait_for_only_pinset().await?;
-        if !self.sharding.audit().await?.missing.is_empty() {
+        if self.sharding.audit().await?.unpinned().next().is_some() {
             return Err(ClusterError::NotReady(
                 "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
                  `ipfs-cluster-ctl health` does not name it any more, or unpin its root",

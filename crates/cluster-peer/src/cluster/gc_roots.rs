@@ -32,7 +32,7 @@ impl MainCluster {
             // First, because the other lists must have the changes that this brings.
             let is_behind = self.can_lack_changes().await;
             let removed = Arc::clone(&self).needed_without_pin(is_behind);
-            let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
+            let unpinned = self.sharding.audit().await?.unpinned().collect();
             let lacking = self.planner.lacking_here().chain(self.unheld().await);
             let lacking = lacking
                 .map_ok(move |pins| pins.iter().map(|pin| pin.cid).filter(|cid| !given_up.contains(cid)).collect());

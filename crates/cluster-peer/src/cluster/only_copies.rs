@@ -110,9 +110,9 @@ impl MainCluster {
         let mut waiting = Vec::new();
         self.former_copies().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, FORMER, cid));
         // Before the pinset is read: a shard that is pinned again meanwhile is found there.
-        for part in self.sharding.audit().await?.missing.values().flatten() {
-            if self.parts.connector.has_block(part).await.unwrap_or(true) {
-                count_waiting(&mut waiting, UNPINNED, *part);
+        for part in self.sharding.audit().await?.unpinned() {
+            if self.parts.connector.has_block(&part).await.unwrap_or(true) {
+                count_waiting(&mut waiting, UNPINNED, part);
             }
         }
         let mut pages = Arc::clone(&self.state).list();

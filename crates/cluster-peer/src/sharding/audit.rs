@@ -44,6 +44,11 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
+    /// What roots need, and no pin keeps: missing parts, and the content of those without a list.
+    pub(crate) fn unpinned(&self) -> impl Iterator<Item = Cid> {
+        self.missing.values().flatten().chain(&self.without_list).copied()
+    }
+
     /// Whether no root can depend on this request, which is the shared one or that of a hold.
     pub(crate) fn is_unclaimed(&self, part: &Cid, owner: &Owner) -> bool {
         !self.claimed.contains(part) && !self.doubts.contains_key(owner)

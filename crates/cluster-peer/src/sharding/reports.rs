@@ -24,7 +24,7 @@ impl Sharding {
     pub(crate) async fn damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
         let _health_reports_it = self.catch_up().await;
         let findings = Arc::clone(&self.findings.lock());
-        if findings.missing.is_empty() && findings.without_list.is_empty() {
+        if findings.unpinned().next().is_none() {
             return BTreeMap::new();
         }
         blocking(|| {

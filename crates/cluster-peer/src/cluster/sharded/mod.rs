@@ -189,7 +189,7 @@ impl MainCluster {
     pub(super) async fn parts_without_copy(&self) -> Result<BTreeSet<Cid>, ClusterError> {
         let findings = self.sharding.audit().await?;
         let without_copy = self.without_copy(findings.needed.iter().copied().collect()).await?;
-        Ok(findings.missing.values().flatten().copied().chain(without_copy).collect())
+        Ok(findings.unpinned().chain(without_copy).collect())
     }
 
     /// Fails while sharded content lacks a copy. Shards that no root is known to use can then have its blocks: the same

@@ -690,6 +690,17 @@ fn an_extension_in_another_form_fails_while_a_shard_has_no_copy() {
 }
 
 #[test]
+fn shards_stay_while_a_root_has_no_list() {
+    let world = Sharded::with(&[1]).written_by_earlier_version();
+    let shard = world.parts(1)[0];
+
+    world.edit(vec![Edit::Request(Owner::SHARED, Pin { reference: None, ..world.pins()[&root(1)].clone() })]);
+
+    assert!(!world.unpin(shard));
+    assert!(world.cluster.ask(0, |c| async move { c.repo_gc_local().await }).is_err());
+}
+
+#[test]
 fn a_root_without_a_list_is_damaged() {
     let world = Sharded::with(&[]);
     let pin = Pin { kind: PinType::Meta, max_depth: 0, ..Pin::new(root(1), super::cluster::copies(1)) };
