@@ -76,7 +76,7 @@ impl MainCluster {
             if self.parts.clock.now().mono >= due {
                 return Err(ClusterError::Invalid(format!(
                     "{root} is extended, but it is sharded in this cluster, and no present peer has its shard {shard}: start \
-                     the holders, or if the shard is lost, unpin {root} and repeat this command"
+                     the holders, or if the shard is lost, unpin {root} and repeat this command before any other for it"
                 )));
             }
             sleep(&*self.parts.clock, ASKED_EVERY).await;
