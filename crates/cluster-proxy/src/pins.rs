@@ -181,7 +181,7 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
         Ok(Successor { owner: Owner::SHARED, pin, ends: of_old.by_owner.keys().filter(ends).cloned().collect() })
     };
     proxy.rpc.call::<Cluster::Replace>(Target::Local, Replacement { old, new, choose: Arc::new(choose) }).await?;
-    proxy.rpc.call::<Cluster::NotePinnedPath>(Target::Local, to).await?;
+    proxy.rpc.call::<Cluster::NotePinnedPath>(Target::Local, (to, new)).await?;
     Ok(vec![old, new])
 }
 

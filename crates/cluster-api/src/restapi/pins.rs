@@ -319,7 +319,7 @@ pub(super) async fn pin_path(
 async fn update_to_path(rpc: &Rpc, source: Source, path: &str, options: PinOptions) -> Result<Pin, RpcError> {
     let cid = rpc.call::<IPFSConnector::Resolve>(Target::Local, path.to_owned()).await?;
     let pin = source.update(rpc, Pin::new(cid, options)).await?;
-    rpc.call::<Cluster::NotePinnedPath>(Target::Local, path.to_owned()).await.map(|()| pin)
+    rpc.call::<Cluster::NotePinnedPath>(Target::Local, (path.to_owned(), cid)).await.map(|()| pin)
 }
 
 pub(super) async fn unpin(api: &RestApi, hash: &str, body: RequestBody) -> Result<Answer, Answer> {

@@ -32,7 +32,7 @@ pub trait Pins: Send + Sync + 'static {
 
     /// Call this after pinning the CID of a path. The unpin of the path then means that pin, also if the path was a followed
     /// name.
-    async fn note_pinned_path(&self, path: &str) -> Result<(), ClusterError>;
+    async fn note_pinned_path(&self, path: &str, cid: Cid) -> Result<(), ClusterError>;
 
     /// Changes some options of a pin, and returns it.
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError>;

@@ -319,7 +319,7 @@ rpc_table! {
         /// Resolves a path, and pins the CID that it resolves to.
         Closed unary PinPath ((String, PinOptions)) -> PinOf = for pins |_c, (path, options)| pins.pin_path(&path, options);
         /// Records that the caller has pinned the CID of a path.
-        Closed unary NotePinnedPath (String) -> () = for pins |_c, path| pins.note_pinned_path(&path);
+        Closed unary NotePinnedPath ((String, CidOf)) -> () = for pins |_c, (path, cid)| pins.note_pinned_path(&path, cid);
         /// Changes some options of a pin.
         Closed unary PinSet ((CidOf, PinChange)) -> PinOf = for pins |_c, (cid, change)| pins.pin_set(cid, change);
         /// Removes a pin.

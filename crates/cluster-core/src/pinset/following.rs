@@ -10,7 +10,7 @@
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
-//! follow/HASH/plain              a client has also pinned the path without following it
+//! follow/HASH/plain              the CID that a client has last pinned by the path, without following it. The byte 1: any
 //! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
 //! follow/HASH/terms/extended     those of a list that extends pins. They combine with the others, and have their number
@@ -198,10 +198,17 @@ impl Following {
         !self.is_inherited() && !self.records.contains_key(&self.key("plain"))
     }
 
+    /// Whether the unpin of the path can mean this CID, if the path has no versions.
+    #[must_use]
+    pub fn stands_for(&self, cid: Cid) -> bool {
+        let is_pinned = |value: &Vec<u8>| *value == [1] || *value == cid.to_bytes();
+        self.is_inherited() || self.records.get(&self.key("plain")).is_some_and(is_pinned)
+    }
+
     /// The edits by which a client pins the path without following it.
     #[must_use]
-    pub fn pin_plainly(&self) -> Vec<Edit> {
-        Vec::from_iter(self.is_only_followed().then(|| Edit::Record(self.key("plain"), Some(vec![1]))))
+    pub fn pin_plainly(&self, cid: Cid) -> Vec<Edit> {
+        Vec::from_iter((!self.stands_for(cid)).then(|| Edit::Record(self.key("plain"), Some(cid.to_bytes()))))
     }
 
     /// Whether a peer has made this version by itself, and no client has removed it since.

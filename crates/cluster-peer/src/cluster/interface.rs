@@ -46,8 +46,8 @@ impl Pins for MainCluster {
         self.resolve_and_pin(path, options).await
     }
 
-    async fn note_pinned_path(&self, path: &str) -> Result<(), ClusterError> {
-        self.log_plain_pin(path).await
+    async fn note_pinned_path(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
+        self.log_plain_pin(path, cid).await
     }
 
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {

@@ -91,7 +91,7 @@ fn proc_every_plain_pin_of_a_name_that_was_followed_ends_with_the_unpin_of_that_
 }
 
 #[test]
-fn proc_a_refused_pin_of_a_name_that_was_followed_does_not_let_its_unpin_remove_other_pins() {
+fn proc_the_unpin_of_a_name_that_was_followed_removes_only_what_was_pinned_by_it() {
     let node = Node::start(|_| {});
     let target = node.put("target");
     let name = node.json(&format!("name/publish?arg={target}&allow-offline"));
@@ -112,4 +112,11 @@ fn proc_a_refused_pin_of_a_name_that_was_followed_does_not_let_its_unpin_remove_
 
     assert_eq!(codes, [0, 0, 0, 2, 1, 2, 2]);
     assert!(node.peer.ctl(&["pin", "ls"]).stdout.contains(&target));
+
+    let other = node.put("other");
+    for pinned in [path, &other] {
+        assert_eq!(node.peer.ctl(&["pin", "add", "--no-status", pinned]).code, 0);
+    }
+    node.ok(&format!("name/publish?arg={other}&allow-offline"));
+    assert_eq!(node.peer.ctl(&["pin", "rm", path]).code, 2);
 }

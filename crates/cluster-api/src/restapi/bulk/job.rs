@@ -140,7 +140,10 @@ impl Job {
             None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
         }?;
         if let Some(path) = path {
-            self.rpc.call::<Cluster::NotePinnedPath>(Target::Local, path).await.map_err(|error| error.message)?;
+            self.rpc
+                .call::<Cluster::NotePinnedPath>(Target::Local, (path, cid))
+                .await
+                .map_err(|error| error.message)?;
         }
         // An extension is made also if there are too few peers. Its client must still learn that.
         if self.purpose == Purpose::Extend

@@ -282,7 +282,7 @@ component! {
     later pin(Pin) -> Answer<Pin>;
     later replace(component::Replacement) -> Answer<Pin>;
     later pin_path(&str, PinOptions) -> Answer<Pin>;
-    later note_pinned_path(&str) -> Answer<()>;
+    later note_pinned_path(&str, Cid) -> Answer<()>;
     later pin_set(Cid, PinChange) -> Answer<Pin>;
     later request(Owner, Pin, Purpose) -> Answer<Pin>;
     later unpin(&Cid) -> Answer<Pin>;

@@ -18,7 +18,7 @@ use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Owner, Pin, PinOptions, Purpose, Requests};
+use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests};
 use name::Name;
 
 /// What becomes of a name that loses its last version.
@@ -36,7 +36,7 @@ impl MainCluster {
         let Some((asked, name)) = followed_path(path).and_then(|name| Some((Followed::of(&options, &name)?, name)))
         else {
             let pin = self.log_pin(Pin::new(self.parts.connector.resolve(path).await?, options)).await?;
-            return self.log_plain_pin(path).await.map(|()| pin);
+            return self.log_plain_pin(path, pin.cid).await.map(|()| pin);
         };
         let pin = Pin::new(self.parts.connector.resolve(path).await?, options);
         let path = name;
@@ -49,9 +49,9 @@ impl MainCluster {
     }
 
     /// Records that a path was pinned without being followed. After a refused pin, its unpin would remove the pin of another client.
-    pub(super) async fn log_plain_pin(&self, path: &str) -> Result<(), ClusterError> {
+    pub(super) async fn log_plain_pin(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
         let Some(path) = followed_path(path) else { return Ok(()) };
-        self.pin_log.log_records(self.read_name(&path)?.following.pin_plainly()).await
+        self.pin_log.log_records(self.read_name(&path)?.following.pin_plainly(cid)).await
     }
 
     /// Makes a pin the latest version, and gives its terms and its labels to the name. The earlier versions get the terms, and
@@ -132,10 +132,16 @@ impl MainCluster {
         if let Some(latest) = self.stop(&name).await? {
             return Ok(latest);
         }
-        if self.read_name(&name)?.following.is_only_followed() {
+        let following = self.read_name(&name)?.following;
+        if following.is_only_followed() {
             return Err(ClusterError::NotPinned);
         }
-        self.log_unpin_if(self.parts.connector.resolve(path).await?, refuse_version).await
+        let cid = self.parts.connector.resolve(path).await?;
+        if following.stands_for(cid) {
+            self.log_unpin_if(cid, refuse_version).await
+        } else {
+            Err(ClusterError::NotPinned)
+        }
     }
 
     /// Stops a name that has versions, and returns the latest.

@@ -78,7 +78,7 @@ impl Pins for TenantView {
     }
 
     /// The unpin of a tenant removes only their own request, and needs no record.
-    async fn note_pinned_path(&self, _: &str) -> Result<(), ClusterError> {
+    async fn note_pinned_path(&self, _: &str, _: Cid) -> Result<(), ClusterError> {
         Ok(())
     }
 
