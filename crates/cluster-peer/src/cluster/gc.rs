@@ -9,7 +9,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Targ
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::replaced;
 use cluster_types::health::PinsetState;
-use cluster_types::{Cid, GlobalRepoGc, PeerId, RepoGc, Timestamp, TrackerStatus};
+use cluster_types::{Cid, GlobalRepoGc, PeerId, RepoGc, Timestamp, TrackerStatus, Waiting};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
@@ -48,19 +48,8 @@ impl MainCluster {
 
     async fn gc_at(&self, peer: PeerId) -> Result<RepoGc, RpcError> {
         let is_reference = self.health.is_reference(peer).await?;
-        let needing = match is_reference {
-            true => self.depending_on_reference(peer).await?.first().map(|pin| ("a Go peer", *pin)),
-            false if self.roster.is_voter(&peer) && self.census.withholds_links(peer).await => {
-                self.scattered_at(peer).await?.map(|pin| ("an earlier build", pin))
-            }
-            false => None,
-        };
-        if let Some((kind, pin)) = needing {
-            let text = format!(
-                "nothing was collected, because {kind} would remove what it has of {pin}, or of a version that this \
-                 replaces: wait until that pin has a copy, or unpin it"
-            );
-            return Err(ClusterError::Invalid(text).into());
+        if is_reference || self.roster.is_voter(&peer) && self.census.withholds_links(peer).await {
+            self.check_collectable_for(peer, is_reference).await?;
         }
         let gc = self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await?;
         // A peer that was migrated since must lose its record, too.
@@ -68,6 +57,23 @@ impl MainCluster {
             self.pin_log.log_records(Vec::from_iter(self.census.damage_record(&peer, &gc))).await?;
         }
         Ok(gc)
+    }
+
+    /// Fails if a peer of the reference, or of an earlier build, would collect what this one keeps.
+    async fn check_collectable_for(&self, peer: PeerId, is_reference: bool) -> Result<(), ClusterError> {
+        let kind = if is_reference { "a Go peer" } else { "an earlier build" };
+        if let Some(Waiting { reason, .. }) = self.trash_needed_at(peer).await? {
+            return Err(ClusterError::Invalid(format!("nothing was collected at {kind}, because {reason}")));
+        }
+        let needing = match is_reference {
+            true => self.depending_on_reference(peer).await?.pop_first(),
+            false => self.scattered_at(peer).await?,
+        };
+        let Some(pin) = needing else { return Ok(()) };
+        Err(ClusterError::Invalid(format!(
+            "nothing was collected, because {kind} would remove what it has of {pin}, or of a version that this \
+             replaces: wait until that pin has a copy, or unpin it"
+        )))
     }
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {

@@ -56,7 +56,7 @@ impl MainCluster {
         stream::once(lists).try_flatten().boxed()
     }
 
-    async fn can_lack_changes(&self) -> bool {
+    pub(super) async fn can_lack_changes(&self) -> bool {
         self.has_trash() && !self.has_acknowledged_changes().await
     }
 

@@ -2,9 +2,10 @@
 
 use super::MainCluster;
 use super::readiness::LACKS_PINSET;
-use super::scattered::SCATTERED;
+use super::scattered::{SCATTERED, TRASH_NEEDED};
 use crate::usage::known;
 use cluster_component::PAGE_MAX;
+use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::copies::Counting;
@@ -62,7 +63,18 @@ impl MainCluster {
             let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
             doubts.extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.map(text));
         }
+        let is_other_missing =
+            self.roster.missing().await?.iter().any(|other| *other != peer && self.roster.is_voter(other));
+        if count == 0 && can_keep && is_other_missing {
+            let is_crdt = self.parts.consensus.leadership() == Leadership::EveryPeer;
+            let has_removals = is_crdt && self.has_trash() && self.has_removals().await?;
+            doubts.extend(has_removals.then(|| TRASH_NEEDED.to_owned()));
+        }
         Ok(Loss { only_copies: count, doubts })
+    }
+
+    async fn has_removals(&self) -> Result<bool, ClusterError> {
+        Arc::clone(&self.feed).removed_cids(true).try_any(|page| std::future::ready(!page.is_empty())).await
     }
 
     /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster
@@ -93,7 +105,7 @@ impl MainCluster {
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
     /// the versions that they replace. Also the uploads that their holders have not confirmed, the shards that have lost
-    /// their pins, and the copies of a pinset that is not back. This reads the whole pinset.
+    /// their pins, the copies of a pinset that is not back, and the trash while it can be needed. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
         const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
@@ -106,8 +118,9 @@ impl MainCluster {
             return Err(ClusterError::NotReady(LACKS_PINSET));
         }
         self.parts.connector.check_has_pins().await?;
+        // First, because the other checks must have the changes that this brings.
+        let mut waiting = Vec::from_iter(self.trash_needed_at(self.parts.rpc.me()).await?);
         let replacements = self.replacements()?;
-        let mut waiting = Vec::new();
         self.former_copies().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, FORMER, cid));
         // Before the pinset is read: a shard that is pinned again meanwhile is found there.
         for part in self.sharding.audit().await?.unpinned() {

@@ -103,7 +103,7 @@ impl MainCluster {
         let replaced = self.replaced_anywhere().await?;
         let mut waiting = self.replace(peer, &replaced).await?;
         let shared = common.check(self.drainer(), &replaced).await?;
-        let pins = waiting.iter().map(|waiting| waiting.pins).sum::<u64>() + shared.pins;
+        let pins = waiting.iter().map(|waiting| waiting.pins.max(1)).sum::<u64>() + shared.pins;
         waiting.extend(shared.waiting);
         if pins == 0 {
             let _one_at_a_time = self.membership.lock().await;
@@ -125,7 +125,7 @@ impl MainCluster {
 
     /// Allocates the pins of a peer to others, too, and asks whether those have them. Returns what is left.
     async fn replace(&self, peer: PeerId, replaced: &BTreeSet<PeerId>) -> Result<Vec<Waiting>, ClusterError> {
-        let mut waiting = Vec::new();
+        let mut waiting = Vec::from_iter(self.trash_needed_at(peer).await?);
         // It unpins the shards that a removed root shares with others, and does not say that it still has their blocks. This
         // comes first, since they can be pinned at it again.
         self.parts_without_copy().await?.into_iter().for_each(|part| count_waiting(&mut waiting, LACKING, part));

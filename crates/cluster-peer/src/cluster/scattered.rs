@@ -8,7 +8,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::account::Fact;
 use cluster_types::integrity::StoredLinks;
-use cluster_types::{Cid, PeerId, Pin};
+use cluster_types::{Cid, PeerId, Pin, Waiting};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
@@ -17,6 +17,9 @@ use std::sync::Arc;
 /// Why a peer cannot leave yet.
 pub(super) const SCATTERED: &str = "they have no copy, and can need blocks that only this peer has: wait for them, start \
                                     or remove the members that are down, or unpin them";
+
+pub(super) const TRASH_NEEDED: &str = "it can have content of the trash, and a member that does not answer can have restored \
+                                       or renewed that pin: start that member, or remove it with `ipfs-cluster-ctl peers rm`";
 
 impl MainCluster {
     /// Begins a walk over the pins that have no copy.
@@ -38,6 +41,12 @@ impl MainCluster {
             (None, Some(Doubt::Trash(pin))) => self.can_have_removed_content(peer).await?.then_some(pin),
             (None, None) => None,
         })
+    }
+
+    /// Why a member cannot give up the content of the trash: a pin can be back at one that does not answer.
+    pub(super) async fn trash_needed_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
+        let is_needed = self.can_lack_changes().await && self.can_have_removed_content(peer).await?;
+        Ok(is_needed.then(|| Waiting::without_pins(TRASH_NEEDED.into())))
     }
 
     /// Walks until a pin needs a block below its root that this member can have, and that no staying one has.

@@ -133,7 +133,7 @@ impl Drainer<'_> {
         };
         if machine.needs_kept(now, &measured) {
             let kept = self.host.kept_only_here().await?;
-            measured.kept = Some(kept.iter().map(|waiting| waiting.pins).sum());
+            measured.kept = Some(kept.iter().map(|waiting| waiting.pins.max(1)).sum());
             measured.waiting.extend(kept);
         }
         measured.is_receiving = self.own.uploads.are_going_on(self.parts.clock.now().mono);

@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use super::embedded::file;
-use super::peer::{Setup, setup};
+use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use super::replacements::moving;
 use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _};
@@ -10,7 +10,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{Cid, DrainOrder, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
+use cluster_types::{Cid, DrainOrder, DrainProgress, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 
@@ -113,6 +113,36 @@ fn sim_a_pin_that_was_renewed_behind_a_partition_has_its_content_after_a_collect
     collect(&cluster);
 
     assert_eq!(cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(0))), Some(true));
+}
+
+#[test]
+fn sim_a_drain_waits_with_content_that_can_have_been_renewed_behind_a_partition() {
+    let mut cluster = Cluster::of(4, &Setup { embeds: true, repins: false, ..setup(1, 1) });
+    store(&cluster, 0, file(0));
+    let pin = Pin { allocations: vec![cluster.id(0)], ..Pin::new(root(0), cluster.expiring_in(60)) };
+    let renewed = Pin { options: PinOptions::default(), ..pin.clone() };
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    cluster.run(10);
+    let all = [0, 1, 2, 3].map(|at| cluster.id(at));
+    cluster.net.partition(&[&all[..3], &all[3..]]);
+    cluster.ask(3, |c| async move { c.pin(renewed).await }).expect("pinned");
+    cluster.run(300);
+    let progress = |cluster: &Cluster, at| cluster.ask(at, move |c| async move { c.peer_drain(all[0], None).await });
+    let names_trash = |it: &DrainProgress| it.waiting.iter().any(|why| why.reason.contains("content of the trash"));
+
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(60);
+
+    let waiting = progress(&cluster, 0).expect("asked");
+    assert!(waiting.state == DrainState::Draining && names_trash(&waiting), "{waiting:?}");
+    cluster.change(0, Peer::stop);
+    cluster.run(60);
+    assert!(progress(&cluster, 1).is_ok_and(|it| names_trash(&it)));
+    cluster.change(0, Peer::start);
+    cluster.net.heal();
+    cluster.run(180);
+    assert_eq!(progress(&cluster, 0).map(|it| it.state), Ok(DrainState::Drained));
+    assert!(cluster.peers[1..].iter().any(|peer| peer.node.as_ref().and_then(|node| node.has(&file(0))) == Some(true)));
 }
 
 #[test]
