@@ -2,7 +2,7 @@
 
 use super::Entry;
 use cluster_types::event::EventKind;
-use cluster_types::{Owner, Pin, Requests};
+use cluster_types::{Owner, Pin, PinType, Requests};
 use std::collections::BTreeSet;
 
 /// The event of the combined pin, from its stored forms and its values before and after the change.
@@ -40,10 +40,16 @@ fn of_request(owner: &Owner, before: &Requests, after: &Requests) -> Option<Entr
     let mut entry = event(kinds, owner.as_str().as_bytes(), [old.as_deref(), new.as_deref()], pins)?;
     // Pinning again takes the place of uploads, and removes nothing.
     let shared = [before, after].map(|requests| requests.by_owner.get(&Owner::SHARED));
-    if owner.is_replaceable() && shared[1].is_some() && shared[0] != shared[1] {
+    let is_covered = before.by_owner.get(owner).zip(shared[1]).is_some_and(|(old, new)| !keeps_less(old, new));
+    if owner.is_replaceable() && is_covered && shared[0] != shared[1] {
         entry.removed.clear();
     }
     Some(Entry { owner: owner.clone(), ..entry })
+}
+
+/// No change makes a pin direct. So it was removed and made again, and a merge or a snapshot has brought both at once.
+fn keeps_less(old: &Pin, new: &Pin) -> bool {
+    old.max_depth != 0 && new.max_depth == 0 && new.kind == PinType::Data
 }
 
 fn event(
@@ -52,6 +58,7 @@ fn event(
     [before, after]: [Option<&[u8]>; 2],
     pins: [Option<Pin>; 2],
 ) -> Option<Entry> {
+    let was_removed = matches!(&pins, [Some(old), Some(new)] if keeps_less(old, new));
     // With crdt, the same version of a pin can be new at one peer and a change at another. It has one ID at both.
     let (kind, pin, tag, stored) = match pins {
         _ if before == after => return None,
@@ -60,6 +67,30 @@ fn event(
         [Some(pin), None] => (removed, pin, b"-", before?),
         [None, None] => return None,
     };
-    let removed = if kind == removed { stored.to_vec() } else { Vec::new() };
+    let removed = if kind == removed || was_removed { before?.to_vec() } else { Vec::new() };
     Some(Entry { cid: Some(pin.cid), name: pin.options.name, removed, ..Entry::new(kind, &[tag, subject, stored]) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::{Cid, PinMode, PinOptions};
+
+    #[test]
+    fn a_recursive_request_goes_to_the_trash_if_a_direct_one_takes_its_place() {
+        let pin = |mode| Pin::new(Cid(Default::default()), PinOptions { mode, ..PinOptions::default() });
+        let recursive = pin(PinMode::Recursive).to_proto();
+        let after = Requests::shared(pin(PinMode::Direct));
+        for owner in [Owner::SHARED, Owner::from_text("upload:ada")] {
+            let before =
+                Requests { by_owner: [(owner.clone(), pin(PinMode::Recursive))].into(), allocations: Vec::new() };
+            let direct = pin(PinMode::Direct).to_proto();
+            let stored = [Some(&recursive[..]), Some(&direct[..])];
+
+            let entries = with_requests(of_pin(b"", stored, [before.pin(), after.pin()]), &before, &after);
+
+            let removals = entries.into_iter().filter(|entry| !entry.removed.is_empty());
+            assert_eq!(Vec::from_iter(removals.map(|it| (it.owner, it.removed))), [(owner, recursive.clone())]);
+        }
+    }
 }
