@@ -193,6 +193,15 @@ pub trait Reports: Send + Sync + 'static {
         self.check_pinset()
     }
 
+    /// Gets the changes that a member has now, and returns whether this peer has them. The default is for a consensus in which
+    /// no member has changes of its own.
+    ///
+    /// # Errors
+    /// When they do not come in time.
+    async fn take_changes(&self, _member: PeerId) -> Result<bool, ClusterError> {
+        Ok(true)
+    }
+
     /// While this peer waits for its first pinset: itself, and the members that can have it. Otherwise none.
     fn awaited_members(&self) -> Vec<PeerId> {
         Vec::new()

@@ -235,6 +235,8 @@ rpc_table! {
         Closed unary Serves (()) -> () = |c, ()| async move { c.reports.check_serving() };
         /// Waits for the changes that this peer has missed.
         Closed unary CatchUp (()) -> () = for _pins |c, ()| c.reports.catch_up();
+        /// Gets the changes of the asking member, and returns whether this peer has them. The reference does not have it.
+        Trusted unary TakeChanges (PeerId) -> bool = |c, asker| c.reports.take_changes(asker);
         /// The peers from which this one waits for its first pinset, with itself. The reference does not have it.
         Open unary AwaitedMembers (()) -> Vec<PeerId> = |c, ()| async move { Ok::<_, ClusterError>(c.reports.awaited_members()) };
         /// Returns the members that the peer has met, for one that starts.

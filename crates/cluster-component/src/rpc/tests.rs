@@ -105,6 +105,7 @@ fn method_policies_match_the_reference() {
         "Cluster.OwnProblems",
         "Cluster.HandOverBlock",
         "Cluster.MetMembers",
+        "Cluster.TakeChanges",
         "Cluster.PurgeLocal",
         "Jobs.Own",
         "Jobs.CancelOwn",

@@ -351,6 +351,10 @@ impl Reports for MainCluster {
         self.await_missed_changes().await
     }
 
+    async fn take_changes(&self, member: PeerId) -> Result<bool, ClusterError> {
+        self.store_changes_of(member).await
+    }
+
     fn met_members(&self) -> Vec<(PeerId, String)> {
         self.roster.met()
     }

@@ -105,7 +105,8 @@ impl MainCluster {
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
     /// the versions that they replace. Also the uploads that their holders have not confirmed, the shards that have lost
-    /// their pins, the copies of a pinset that is not back, and the trash while it can be needed. This reads the whole pinset.
+    /// their pins, the copies of a pinset that is not back, the trash while it can be needed, and changes that
+    /// no other member has. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
         const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
@@ -114,6 +115,8 @@ impl MainCluster {
         const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back: start \
                               all earlier members, or remove them";
         const UNPINNED: &str = "they are shards that have lost their pins, and the cluster pins them again";
+        const UNSENT: &str =
+            "no member that stays has confirmed that it has the changes of this peer: connect one to it";
         if self.lacks_pinset() {
             return Err(ClusterError::NotReady(LACKS_PINSET));
         }
@@ -145,6 +148,10 @@ impl MainCluster {
             && let Some(cid) = self.scattered_at(self.parts.rpc.me()).await?
         {
             count_waiting(&mut waiting, SCATTERED, cid);
+        }
+        // Last, because clients can still make changes here.
+        if waiting.is_empty() && !self.are_changes_handed_over().await? {
+            waiting.push(Waiting::without_pins(UNSENT.into()));
         }
         Ok(waiting)
     }
