@@ -79,6 +79,11 @@ impl MainCluster {
             self.pin_log.refuse_if_follower()?;
             self.drainer().obey(order).await?;
         }
+        // A drained peer that stays a member still takes changes.
+        let progress = self.drainer().progress();
+        if progress.state == DrainState::Drained && !progress.removes && !self.are_changes_handed_over().await? {
+            self.own_drain.reopen();
+        }
         let (peer, peername) = (Some(self.parts.rpc.me()), self.config.peername.clone());
         Ok(DrainProgress { peer, peername, answers: true, ..self.drainer().progress() })
     }
@@ -156,11 +161,15 @@ impl MainCluster {
     /// Call this before the peer leaves because it is stopping.
     pub(super) async fn hand_over_before_leaving(&self) {
         let limit = self.config.leave_timeout.get();
-        if !limit.is_zero()
-            && !self.config.follower_mode
-            && self.roster.present().await.is_ok_and(|members| members.len() > 1)
-        {
+        if limit.is_zero() || self.config.follower_mode {
+            return;
+        }
+        if self.roster.present().await.is_ok_and(|members| members.len() > 1) {
             self.drainer().before_leaving(limit).await;
+        } else if self.roster.voters().await.is_ok_and(|members| members.len() > 1) {
+            tracing::warn!(
+                "leaving while no other member is present: this peer can have copies and changes that the others lack, so keep its folder"
+            );
         }
     }
 }

@@ -304,7 +304,7 @@ impl Copies for MainCluster {
     fn note_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
         let _receiving = self.receiving();
         self.note_early_upload(cid, is_remote)?;
-        self.own_drain.note_content();
+        self.own_drain.reopen();
         Ok(())
     }
 

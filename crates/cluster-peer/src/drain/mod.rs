@@ -48,8 +48,9 @@ impl OwnDrain {
         self.drain.borrow().is_some() || self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// Call this when content was stored here. A peer that was drained is so no more, until it has measured again.
-    pub(crate) fn note_content(&self) {
+    /// Call this when this peer can have something new that only it has. If it was drained, it is so no more, until it has measured
+    /// again.
+    pub(crate) fn reopen(&self) {
         let mut progress = self.progress.lock();
         if progress.state == DrainState::Drained {
             *progress = DrainProgress::default();

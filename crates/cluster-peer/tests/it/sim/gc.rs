@@ -164,6 +164,10 @@ fn a_peer_does_not_leave_before_another_member_has_its_changes() {
     cluster.run(120);
     assert_eq!(state(), DrainState::Drained);
     assert_eq!(cluster.ask(0, move |c| async move { c.pin_get(&cid).await }).expect("pinned").options.name, "renamed");
+
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.ask(2, move |c| async move { c.unpin(&cid).await }).expect("unpinned");
+    assert_eq!(state(), DrainState::Draining);
 }
 
 #[test]
