@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// How often the progress of a drain is polled.
 const POLL: Duration = Duration::from_secs(1);
 
+/// The same when nothing is left. A peer of an earlier version stops half a second after it has left.
+const POLL_AT_END: Duration = Duration::from_millis(100);
+
 /// How often progress is printed if standard error is not a terminal.
 const PRINTED_EVERY: Duration = Duration::from_secs(15);
 
@@ -161,8 +164,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     let peer = &find_among(client, name, true).await?;
     let before = client.peer_drain_progress(peer).await;
     if let Ok(gone @ DrainProgress { answers: false, .. }) = &before {
-        let loss = loss(gone);
-        if loss.is_none() && is_unlisted(client, peer).await {
+        if loss(gone).is_none() && is_unlisted(client, peer).await {
             if gone.unknown && !force {
                 let reason = format!(
                     "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
@@ -171,7 +173,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
                 return Err(Failure::local("removing the peer", reason));
             }
             eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
-        } else if !confirm(name, loss.as_deref(), force)? {
+        } else if !confirm(name, gone, force)? {
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }
     }
@@ -206,14 +208,17 @@ fn loss(gone: &DrainProgress) -> Option<String> {
 }
 
 /// Prints the [loss]. On a terminal, asks for confirmation.
-fn confirm(peer: &str, loss: Option<&str>, force: bool) -> Result<bool, Failure> {
-    let loss_text =
-        cluster_cli::terminal::harmless(loss.unwrap_or("every pin that it is known to hold has another copy"));
-    eprintln!("{peer} does not answer: {loss_text}");
-    if force || loss.is_none() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+fn confirm(peer: &str, gone: &DrainProgress, force: bool) -> Result<bool, Failure> {
+    let text = match loss(gone) {
+        None => "every pin that it is known to hold has another copy".into(),
+        Some(loss) if gone.only_copies == 0 => format!("no pin is known to lose its last copy, but {loss}"),
+        Some(loss) => loss,
+    };
+    eprintln!("{peer} does not answer: {}", terminal::harmless(&text));
+    if force || loss(gone).is_none() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
     }
-    eprint!("That content is lost, unless the peer joins again with `up --join`. Remove the peer? [y/N] ");
+    eprint!("What only it has is lost, unless it joins again with `up --join`. Remove the peer? [y/N] ");
     std::io::stderr().flush().doing("asking")?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).doing("reading the answer")?;
@@ -281,44 +286,40 @@ async fn wait_until_drained(
 
 /// Waits until a peer that is being removed has left. Returns what is left at its daemon.
 async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<Option<String>, Failure> {
+    let mut printer = Printer::new();
     let mut left = None;
-    let (mut printer, mut silent_since, mut nothing_left) = (Printer::new(), None::<Instant>, 0);
-    loop {
-        let progress = client.peer_drain_progress(peer).await;
-        match (&progress, client.id().await) {
-            // An unreachable peer can also be missing from the members, but that does not mean it has left.
-            (Ok(progress), Ok(_)) if !progress.answers && progress.state == DrainState::Drained => break,
-            (_, Ok(_)) => {}
-            // The contacted peer is the one that is leaving, and has stopped. Its first response does not count: it can
-            // predate the peer's first scan of its pins.
-            (_, Err(_)) if nothing_left > 1 => break,
-            (_, Err(error)) => return Err(error.into()),
-        }
-        match progress {
+    let mut answered_at = Instant::now();
+    let mut is_drained = false;
+    let outcome = loop {
+        let mut pause = POLL;
+        match client.peer_drain_progress(peer).await {
+            Ok(DrainProgress { answers: true, state: DrainState::None, .. }) => {
+                break Err(Failure::local("removing the peer", "the removal was cancelled"));
+            }
             Ok(progress) if progress.answers => {
-                silent_since = None;
+                answered_at = Instant::now();
                 left = human::left_behind(&progress);
-                let is_drained = progress.state == DrainState::Drained || progress.removes && progress.pins_left == 0;
-                nothing_left = if is_drained { nothing_left + 1 } else { 0 };
-                if progress.state == DrainState::None {
-                    printer.bar.done();
-                    return Err(Failure::local("removing the peer", "the removal was cancelled"));
-                }
+                is_drained = progress.state == DrainState::Drained;
+                pause = if progress.pins_left == 0 { POLL_AT_END } else { POLL };
                 printer.say(&progress);
             }
-            _ => {
-                let since = *silent_since.get_or_insert_with(Instant::now);
-                if since.elapsed() >= SILENT_MAX {
-                    printer.bar.done();
+            // An unreachable peer can also be missing from the members, but that does not mean it has left.
+            Ok(DrainProgress { state: DrainState::Drained, .. }) => break Ok(left),
+            _ => match client.id().await {
+                // The contacted peer is the one that has left, and has stopped.
+                Err(_) if is_drained => break Ok(left),
+                Err(error) => break Err(error.into()),
+                Ok(_) if answered_at.elapsed() >= SILENT_MAX => {
                     let text = format!("{peer} stopped answering before it had left. See `ipfs-cluster-ctl peers ls`");
-                    return Err(Failure::local("removing the peer", text));
+                    break Err(Failure::local("removing the peer", text));
                 }
-            }
+                Ok(_) => {}
+            },
         }
-        tokio::time::sleep(POLL).await;
-    }
+        tokio::time::sleep(pause).await;
+    };
     printer.bar.done();
-    Ok(left)
+    outcome
 }
 
 #[cfg(test)]

@@ -62,8 +62,8 @@ async function drain(peer) {
 /** @param {Peer} peer */
 async function remove(peer) {
   const { answers, only_copies, waiting } = await get(`peers/${peer.peer}/drain`);
-  const uncounted = waiting.length > 0 ? `Warning: ${waiting[0].reason}.` : "All of its pins have other peers.";
-  const loss = only_copies > 0 ? `It has the only copy of ${count(only_copies, "pin")}: that content will be lost.` : uncounted;
+  const counted = only_copies > 0 ? [`It has the only copy of ${count(only_copies, "pin")}: that content will be lost.`] : [];
+  const loss = [...counted, ...waiting.map((/** @type {{reason: string}} */ doubt) => `Warning: ${doubt.reason}.`)].join(" ") || "All of its pins have other peers.";
   const text = answers ? "Its content moves to other peers first. Then it leaves the cluster and stops." : `It does not answer, and is removed at once. ${loss}`;
   if (await confirmed(`Remove ${peerName(peer)}?`, text, "Remove")) await change("DELETE", `peers/${peer.peer}`);
 }
