@@ -16,6 +16,7 @@ use cluster_types::{Cid, Edit, Owner, PeerId, Pin, Requests, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// For how long a change is decided again. Raft lets the members take turns, so it normally needs a few attempts.
 const RETRIED_FOR: Duration = Duration::from_secs(30);
@@ -25,6 +26,11 @@ const RECORDS_AT_ONCE: usize = 256;
 
 const GIVEN_UP: &str = "the change was not made, because its client has closed the connection, or the time in its header \
                         X-Timeout-Ms has passed: repeat it, and wait for the answer";
+
+const LEAVING: &str = "this peer is leaving its cluster, and accepts no changes: use another member";
+
+/// While it exists, the peer refuses changes.
+pub(crate) type Closed<'a> = RwLockWriteGuard<'a, ()>;
 
 /// What a caller of [`PinLog::change`] has decided.
 pub(crate) struct Change<T> {
@@ -92,6 +98,8 @@ pub(crate) struct PinLog {
     tracer: Tracer,
     reads: SharedBlocking,
     turns: Turns,
+    /// Shared by the changes that are being logged, so that a peer that leaves can wait for them.
+    open: RwLock<()>,
 }
 
 impl PinLog {
@@ -107,17 +115,30 @@ impl PinLog {
             tracer: parts.tracer.clone(),
             reads: SharedBlocking::default(),
             turns: Turns::default(),
+            open: RwLock::default(),
         }
     }
 
     /// Fails if this peer must not accept changes of the pinset. Call this before a change.
     pub(crate) fn check_writable(&self) -> Result<(), ClusterError> {
         self.refuse_if_follower()?;
+        drop(self.keep_open()?);
+        self.check_trusted()?;
+        self.check_identity()
+    }
+
+    /// Refuses further changes, and waits for those that are being logged.
+    pub(crate) async fn close(&self) -> Closed<'_> {
+        self.open.write().await
+    }
+
+    /// Fails as soon as a caller waits in [`close`](Self::close): tokio's lock lets no reader pass a writer.
+    fn keep_open(&self) -> Result<RwLockReadGuard<'_, ()>, ClusterError> {
+        let open = self.open.try_read();
         if self.consensus.has_left(&self.me) {
             return Err(ClusterError::NotReady(REMOVED));
         }
-        self.check_trusted()?;
-        self.check_identity()
+        open.map_err(|_| ClusterError::NotReady(LEAVING))
     }
 
     pub(crate) fn set_untrusted(&self, is_untrusted: bool) {
@@ -208,6 +229,7 @@ impl PinLog {
                     decision.bases.sort_unstable();
                     decision.bases.dedup();
                     let bases = decision.bases.clone();
+                    let _open = self.keep_open()?;
                     if self.log(decision, pin, begun).await.inspect_err(fail)? == Verdict::Applied {
                         return Ok(result);
                     }
@@ -305,10 +327,17 @@ impl PinLog {
     pub(crate) async fn log_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
         for edits in edits.chunks(RECORDS_AT_ONCE) {
             self.check_writable()?;
+            let _open = self.keep_open()?;
             self.submit(Decision::unconditional(edits.to_vec())).await?;
             self.consensus.wait_for_sync().await?;
         }
         Ok(())
+    }
+
+    /// Logs records that a client has asked for, in one change. It fails if the consensus has no records.
+    pub(crate) async fn log_asked_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
+        let _open = self.keep_open()?;
+        Ok(self.consensus.log_edits(edits).await?)
     }
 
     /// A consensus that has no records is no error: the pins alone then say what is followed, or replaced.

@@ -39,9 +39,8 @@ impl Accounts for MainCluster {
         let Some((last, exists)) = edits.last().map(|(key, value)| (Fact::Record(key.clone()), value.is_some())) else {
             return Ok(Vec::new());
         };
-        self.parts
-            .consensus
-            .log_edits(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect())
+        self.pin_log
+            .log_asked_records(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect())
             .await?;
         self.parts.consensus.wait_for_sync().await?;
         let arrives = async |peer| {

@@ -29,7 +29,7 @@ impl MainCluster {
                 "the denylist has no entry {unknown:?}: see `ipfs-cluster-ctl deny ls`, and use --subscribe for a URL"
             )));
         }
-        self.parts.consensus.log_edits(entries.edits(adds)).await?;
+        self.pin_log.log_asked_records(entries.edits(adds)).await?;
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 

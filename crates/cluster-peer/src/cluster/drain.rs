@@ -1,9 +1,9 @@
 //! Orders to drain, for this peer or another member. `crate::drain` carries them out.
 
 use super::MainCluster;
-use super::membership::SAID_AFTER;
 use super::only_copies::Loss;
 use crate::drain::{Drainer, Host};
+use crate::pinlog::Closed;
 use async_trait::async_trait;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -14,7 +14,8 @@ use std::time::Duration;
 /// The timeout for a call to another peer about its draining.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-const UNCOUNTED: &str = "it can have the only copies of pins that the peer which was asked has not received";
+/// How long a drained peer answers after it has left, so that a client which polls it learns that.
+pub(super) const ANSWERS_AFTER_LEAVING: Duration = Duration::from_secs(2);
 
 /// Why a member does not accept a drain order.
 #[derive(Debug)]
@@ -49,14 +50,17 @@ impl Host for MainCluster {
         Self::kept_only_here(self).await
     }
 
+    async fn close(&self) -> Result<Closed<'_>, ClusterError> {
+        self.close_for_leaving().await
+    }
+
     async fn leave(&self) -> Result<(), ClusterError> {
         self.expel(self.parts.rpc.me()).await
     }
 
     async fn stop(&self) {
         self.ping_now().await;
-        // Give the message about it time to be sent.
-        sleep(&*self.parts.clock, SAID_AFTER).await;
+        sleep(&*self.parts.clock, ANSWERS_AFTER_LEAVING).await;
         self.removed.send_replace(true);
     }
 }
@@ -144,8 +148,7 @@ impl MainCluster {
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
         let is_member = !has_left && !unknown;
         let Loss { only_copies, doubts } = self.loss_without(peer, is_member).await?;
-        let uncounted = (is_member && self.lacks_pinset()).then(|| UNCOUNTED.into());
-        let waiting = uncounted.into_iter().chain(doubts).map(Waiting::without_pins).collect();
+        let waiting = doubts.into_iter().map(Waiting::without_pins).collect();
         Ok(DrainProgress {
             peer: Some(peer),
             peername,
@@ -168,7 +171,7 @@ impl MainCluster {
             self.drainer().before_leaving(limit).await;
         } else if self.roster.voters().await.is_ok_and(|members| members.len() > 1) {
             tracing::warn!(
-                "leaving while no other member is present: this peer can have copies and changes that the others lack, so keep its folder"
+                "stopping while no other member is present: this peer can have copies and changes that the others lack, so keep its folder"
             );
         }
     }

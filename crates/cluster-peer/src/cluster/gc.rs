@@ -140,8 +140,8 @@ impl MainCluster {
         self.wait_for_only_pinset().await?;
         if self.sharding.audit().await?.unpinned().next().is_some() {
             return Err(ClusterError::NotReady(
-                "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
-                 `ipfs-cluster-ctl health` does not name it any more, or unpin its root",
+                "sharded content lacks the pins of some shards: follow the advice of `ipfs-cluster-ctl health`, and collect \
+                 garbage when it does not name that content any more",
             ));
         }
         Ok(())

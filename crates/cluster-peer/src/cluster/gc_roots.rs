@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 
-const BEHIND: &str = "a member that does not answer can have restored or renewed a pin: start it, or remove it with \
-                      `ipfs-cluster-ctl peers rm`";
+pub(super) const BEHIND: &str = "a member that does not answer can have restored or renewed a pin: start and connect it, or if its \
+                                 data is lost, remove it with `ipfs-cluster-ctl peers rm`";
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;

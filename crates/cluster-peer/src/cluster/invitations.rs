@@ -55,7 +55,7 @@ impl Invitations for MainCluster {
             self.expected_guests().insert(guest, expected);
             return Err(refusal);
         }
-        self.parts.consensus.log_edits([self.parts.rpc.me(), peer].map(RecordedTrust::give).into()).await?;
+        self.pin_log.log_asked_records([self.parts.rpc.me(), peer].map(RecordedTrust::give).into()).await?;
         tracing::info!(%peer, "an invitation was used");
         self.exchange_changes().await.map(|()| true)
     }

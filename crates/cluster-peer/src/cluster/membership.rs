@@ -1,7 +1,7 @@
 //! Joining and leaving a cluster, and adding and removing other peers.
 
 use super::MainCluster;
-use super::drain::DrainRefused;
+use super::drain::{ANSWERS_AFTER_LEAVING, DrainRefused};
 use cluster_component::component::Leadership;
 use cluster_component::errors::{ClusterError, NetError};
 use cluster_component::ports::{in_time, sleep};
@@ -25,7 +25,7 @@ const GREETED_EVERY: Duration = Duration::from_secs(5);
 const GREETED_EVERY_PER_MEMBER: Duration = Duration::from_millis(300);
 
 /// The time that the last message needs to be sent.
-pub(super) const SAID_AFTER: Duration = Duration::from_millis(500);
+const SAID_AFTER: Duration = Duration::from_millis(500);
 
 /// The timeout for a call to a peer that is being added or removed.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -225,6 +225,9 @@ impl MainCluster {
                      the address of a member; after an invitation, with an empty folder"
                 );
                 self.drainer().forget();
+                if self.own_drain.is_on() {
+                    sleep(&*self.parts.clock, ANSWERS_AFTER_LEAVING).await;
+                }
                 self.removed.send_replace(true);
                 return;
             }
@@ -266,20 +269,26 @@ impl MainCluster {
         }
     }
 
-    /// Leaves the cluster, if the configuration says that a peer leaves when it stops.
+    /// Leaves the cluster, if the configuration says that a peer leaves when it stops. One that is being removed leaves only
+    /// when it is drained: the operator takes its leaving for that.
     pub(super) async fn leave(&self) {
-        if !self.config.leave_on_shutdown || *self.removed.borrow() || !*self.ready.borrow() {
+        if !self.config.leave_on_shutdown || *self.removed.borrow() || !*self.ready.borrow() || self.own_drain.removes()
+        {
             return;
         }
         self.hand_over_before_leaving().await;
-        match self.parts.consensus.leave(&self.parts.rpc.me()).await {
+        let leaving = async {
+            let _closed = self.close_for_leaving().await?;
+            Ok::<_, ClusterError>(self.parts.consensus.leave(&self.parts.rpc.me()).await?)
+        };
+        match leaving.await {
             Ok(()) => {
                 tracing::info!("left the cluster");
                 self.removed.send_replace(true);
                 // The network stops next: give the message about leaving time to be sent.
                 sleep(&*self.parts.clock, SAID_AFTER).await;
             }
-            Err(error) => tracing::error!(%error, "cannot leave the cluster"),
+            Err(error) => tracing::error!(%error, "cannot leave the cluster: this peer stops, and remains a member"),
         }
     }
 }

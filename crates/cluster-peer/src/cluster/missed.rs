@@ -1,18 +1,13 @@
-//! Gets the changes that this peer has missed, for callers that conclude something from what the pinset lacks. A peer
-//! that leaves has another member get its own.
+//! Gets the changes that this peer has missed, for callers that conclude something from what the pinset lacks.
 
 use super::MainCluster;
 use crate::census::CALL_TIMEOUT;
-use cluster_component::component::{CatchUp, Leadership};
+use cluster_component::component::CatchUp;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::{Cluster as ClusterRpc, Target};
-use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::Witness;
 use cluster_types::PeerId;
-use futures::StreamExt;
 use futures::future::try_join_all;
-use futures::stream::FuturesUnordered;
 use std::collections::BTreeSet;
 
 const TOO_FEW: &str = "too few members say what they have, so this peer can lack changes of the pinset: retry, start those that \
@@ -56,30 +51,6 @@ impl MainCluster {
             self.has_changes_of(self.roster.voters().await?).await
         };
         in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await == Some(Ok(true))
-    }
-
-    /// Whether a member that stays has the changes of this peer, if there is one. The reference and earlier versions cannot say,
-    /// and count if they answer.
-    pub(super) async fn are_changes_handed_over(&self) -> Result<bool, ClusterError> {
-        let me = self.parts.rpc.me();
-        let mut staying = &self.roster.voters().await? - &self.roster.draining();
-        staying.remove(&me);
-        if staying.is_empty() || self.parts.consensus.leadership() != Leadership::EveryPeer {
-            return Ok(true);
-        }
-        let ask = async |peer| {
-            let asking = self.parts.rpc.call::<ClusterRpc::TakeChanges>(Target::Peer(peer), me);
-            let answer = in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await;
-            answer.is_some_and(|answer| answer.unwrap_or_else(|error| error.is_unknown_call()))
-        };
-        Ok(FuturesUnordered::from_iter(staying.into_iter().map(ask)).any(std::future::ready).await)
-    }
-
-    /// Whether the changes that a member has now are on the disk of this peer.
-    pub(super) async fn store_changes_of(&self, member: PeerId) -> Result<bool, ClusterError> {
-        let is_done = self.catch_up_with(member).await? == CatchUp::Done;
-        blocking(|| self.parts.store.sync())?;
-        Ok(is_done)
     }
 
     async fn has_changes_of(&self, members: BTreeSet<PeerId>) -> Result<bool, ClusterError> {

@@ -56,6 +56,7 @@ mod successor;
 mod takedown;
 mod tenant;
 mod unfinished;
+mod unsent;
 mod upkeep;
 mod verify;
 

@@ -2,7 +2,8 @@
 
 use super::MainCluster;
 use super::readiness::LACKS_PINSET;
-use super::scattered::{SCATTERED, TRASH_NEEDED};
+use super::scattered::{SCATTERED, trash_needed};
+use super::unsent::UNSENT;
 use crate::usage::known;
 use cluster_component::PAGE_MAX;
 use cluster_component::component::Leadership;
@@ -15,12 +16,17 @@ use futures::TryStreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+const UNCOUNTED: &str = "it can have the only copies of pins that the peer which was asked has not received";
+
+/// No member can know what a crdt peer has done since its last answer.
+const CAN_HAVE_CHANGES: &str = "it can have acknowledged changes, such as new or renewed pins, that no other member has received \
+                                (unless its data is lost, start and connect it first)";
+
 /// What the removal of a peer that does not answer can cost.
-#[derive(Default)]
 pub(super) struct Loss {
     /// How many of its pins no other peer holds.
     pub(super) only_copies: u64,
-    /// If there are none: why it can still be needed.
+    /// Why it can be needed for more than these.
     pub(super) doubts: Vec<String>,
 }
 
@@ -31,8 +37,9 @@ impl MainCluster {
         let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
         let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
         let can_keep = is_member && self.roster.voters().await?.contains(&peer);
+        let mut doubts = Vec::from_iter((is_member && self.lacks_pinset()).then(|| UNCOUNTED.to_owned()));
         if placements.is_empty() && !can_keep {
-            return Ok(Loss::default());
+            return Ok(Loss { only_copies: 0, doubts });
         }
         let mut facts = self.roster.facts_of_present().await?;
         let mut others = self.census.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
@@ -54,7 +61,6 @@ impl MainCluster {
             };
             count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
         }
-        let mut doubts = Vec::new();
         if count == 0 && can_keep && is_any_lacking {
             let text = |pin| format!("pins without a copy, such as {pin}, can need blocks that only it has");
             doubts.extend(self.scattered_at(peer).await?.map(text));
@@ -63,12 +69,13 @@ impl MainCluster {
             let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
             doubts.extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.map(text));
         }
-        let is_other_missing =
-            self.roster.missing().await?.iter().any(|other| *other != peer && self.roster.is_voter(other));
-        if count == 0 && can_keep && is_other_missing {
-            let is_crdt = self.parts.consensus.leadership() == Leadership::EveryPeer;
-            let has_removals = is_crdt && self.has_trash() && self.has_removals().await?;
-            doubts.extend(has_removals.then(|| TRASH_NEEDED.to_owned()));
+        if can_keep && self.parts.consensus.leadership() == Leadership::EveryPeer {
+            let is_other_missing =
+                self.roster.missing().await?.iter().any(|other| *other != peer && self.roster.is_voter(other));
+            if count == 0 && is_other_missing && self.has_trash() && self.has_removals().await? {
+                doubts.push(trash_needed());
+            }
+            doubts.push(CAN_HAVE_CHANGES.to_owned());
         }
         Ok(Loss { only_copies: count, doubts })
     }
@@ -114,9 +121,8 @@ impl MainCluster {
             "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
         const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back: start \
                               all earlier members, or remove them";
-        const UNPINNED: &str = "they are shards that have lost their pins, and the cluster pins them again";
-        const UNSENT: &str =
-            "no member that stays has confirmed that it has the changes of this peer: connect one to it";
+        const UNPINNED: &str =
+            "they belong to sharded content, and have lost their pins: see `ipfs-cluster-ctl health`";
         if self.lacks_pinset() {
             return Err(ClusterError::NotReady(LACKS_PINSET));
         }

@@ -6,7 +6,7 @@ use super::MainCluster;
 use crate::backoff::backoff_after;
 use crate::census::CALL_TIMEOUT;
 use crate::census::{Question, all_of, holders_of};
-use crate::drain::CommonPins;
+use crate::drain::{CommonPins, pins_left};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -39,8 +39,8 @@ const REST: u32 = 4;
 const PINS_AT_ONCE: usize = 1_000;
 
 /// Why a peer stays although it has no pins left.
-const LACKING: &str = "they are shards without a copy, and this peer can have their blocks: wait until the cluster has pinned them \
-                       again, or unpin their root";
+const LACKING: &str = "they are shards without a copy, and this peer can have their blocks: follow the advice of \
+                       `ipfs-cluster-ctl health`, or unpin their root";
 const UNPINNED: &str = "they have no copy, and this peer can have their blocks or the versions that they replace: provide their \
                         content, or unpin them and pin those versions again";
 
@@ -103,7 +103,7 @@ impl MainCluster {
         let replaced = self.replaced_anywhere().await?;
         let mut waiting = self.replace(peer, &replaced).await?;
         let shared = common.check(self.drainer(), &replaced).await?;
-        let pins = waiting.iter().map(|waiting| waiting.pins.max(1)).sum::<u64>() + shared.pins;
+        let pins = pins_left(&waiting) + shared.pins;
         waiting.extend(shared.waiting);
         if pins == 0 {
             let _one_at_a_time = self.membership.lock().await;

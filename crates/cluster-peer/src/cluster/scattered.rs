@@ -2,6 +2,7 @@
 //! is needed: a shard has leaves without their parents, and a new folder can have its root at another peer than its files.
 
 use super::MainCluster;
+use super::gc_roots::BEHIND;
 use crate::census::links::{Doubt, SharedWalk, Stores, is_stored};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
@@ -18,8 +19,10 @@ use std::sync::Arc;
 pub(super) const SCATTERED: &str = "they have no copy, and can need blocks that only this peer has: wait for them, start \
                                     or remove the members that are down, or unpin them";
 
-pub(super) const TRASH_NEEDED: &str = "it can have content of the trash, and a member that does not answer can have restored \
-                                       or renewed that pin: start that member, or remove it with `ipfs-cluster-ctl peers rm`";
+/// Why a peer cannot give up the content of the trash.
+pub(super) fn trash_needed() -> String {
+    format!("it can have content of the trash, and {BEHIND}")
+}
 
 impl MainCluster {
     /// Begins a walk over the pins that have no copy.
@@ -46,7 +49,7 @@ impl MainCluster {
     /// Why a member cannot give up the content of the trash: a pin can be back at one that does not answer.
     pub(super) async fn trash_needed_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
         let is_needed = self.can_lack_changes().await && self.can_have_removed_content(peer).await?;
-        Ok(is_needed.then(|| Waiting::without_pins(TRASH_NEEDED.into())))
+        Ok(is_needed.then(|| Waiting::without_pins(trash_needed())))
     }
 
     /// Walks until a pin needs a block below its root that this member can have, and that no staying one has.

@@ -14,6 +14,7 @@ pub(crate) use common::CommonPins;
 
 use crate::census::Census;
 use crate::cluster::Parts;
+use crate::pinlog::Closed;
 use crate::placement::{Planner, Roster};
 use async_trait::async_trait;
 use cluster_component::errors::ClusterError;
@@ -48,6 +49,11 @@ impl OwnDrain {
         self.drain.borrow().is_some() || self.is_leaving.load(Ordering::Relaxed)
     }
 
+    /// Whether the peer leaves for good when it is drained.
+    pub(crate) fn removes(&self) -> bool {
+        self.drain.borrow().is_some_and(|drain| drain.removes)
+    }
+
     /// Call this when this peer can have something new that only it has. If it was drained, it is so no more, until it has measured
     /// again.
     pub(crate) fn reopen(&self) {
@@ -68,6 +74,9 @@ pub(crate) trait Host: Sync {
 
     /// The pins that no peer has completely, and for which this one keeps blocks without a pin.
     async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError>;
+
+    /// Refuses changes for as long as the result exists. Fails unless another member has the earlier ones.
+    async fn close(&self) -> Result<Closed<'_>, ClusterError>;
 
     /// Removes this peer from the members.
     async fn leave(&self) -> Result<(), ClusterError>;
@@ -143,6 +152,10 @@ impl Drainer<'_> {
             progress.state = DrainState::Draining;
             progress.pins_left = self.allocated_here().unwrap_or_default();
         }
+        // Until it has left, it can get changes that only it has.
+        if drain.removes && !self.own.has_left.load(Ordering::Relaxed) {
+            progress.state = DrainState::Draining;
+        }
         DrainProgress { removes: drain.removes, started_at: drain.since, ..progress }
     }
 
@@ -150,4 +163,9 @@ impl Drainer<'_> {
     fn allocated_here(self) -> Result<u64, ClusterError> {
         Ok(self.planner.allocated_to(&[self.parts.rpc.me()].into())?)
     }
+}
+
+/// A reason that is not about single pins counts as one: clients of earlier versions take 0 for the end of a drain.
+pub(crate) fn pins_left(waiting: &[Waiting]) -> u64 {
+    waiting.iter().map(|waiting| waiting.pins.max(1)).sum()
 }

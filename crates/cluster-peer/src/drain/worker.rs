@@ -1,7 +1,7 @@
 //! Measures what other peers do not hold yet, until the peer is drained.
 
-use super::Drainer;
 use super::common::CommonPins;
+use super::{Drainer, pins_left};
 use crate::backoff::backoff_after;
 use crate::placement::Obstacles;
 use cluster_component::errors::ClusterError;
@@ -133,7 +133,7 @@ impl Drainer<'_> {
         };
         if machine.needs_kept(now, &measured) {
             let kept = self.host.kept_only_here().await?;
-            measured.kept = Some(kept.iter().map(|waiting| waiting.pins.max(1)).sum());
+            measured.kept = Some(pins_left(&kept));
             measured.waiting.extend(kept);
         }
         measured.is_receiving = self.own.uploads.are_going_on(self.parts.clock.now().mono);
@@ -142,6 +142,7 @@ impl Drainer<'_> {
 
     /// Removes this peer from the cluster after it was drained, and signals that it should stop.
     async fn leave_for_good(self, drain: Drain) -> Result<(), ClusterError> {
+        let _closed = self.host.close().await?;
         let ordering = self.own.ordering.lock().await;
         if *self.own.drain.borrow() != Some(drain) {
             return Ok(()); // A newer order has replaced this one.

@@ -190,7 +190,7 @@ impl Health {
     }
 
     /// `None`: the peer is of a kind that cannot report its pinset.
-    async fn compare_digests(&self, peer: PeerId) -> Option<PinsetState> {
+    pub(crate) async fn compare_digests(&self, peer: PeerId) -> Option<PinsetState> {
         if peer == self.rpc.me() {
             return Some(PinsetState::Same);
         }

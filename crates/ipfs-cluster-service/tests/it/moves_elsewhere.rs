@@ -86,6 +86,29 @@ fn proc_a_peer_of_the_reference_is_removed_after_others_have_its_content() {
     }
 }
 
+/// The way back to the reference. The command contacts each peer that it removes.
+#[test]
+fn proc_our_last_peer_leaves_its_pins_at_a_peer_of_the_reference() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, places) = mixed_places(theirs());
+    let reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peers = places.each_ref().map(|place| Peer::start(place.path()));
+    peers.iter().for_each(|peer| can_choose(peer, 3));
+    until(&peers[0], &["state"], |answer| answer.contains(&first.id)); // The bridge is open.
+
+    for (number, (peer, place)) in (1..).zip(peers.iter().zip(&places)) {
+        let item = cid(number).to_string();
+        assert_eq!(peer.ctl(&["pin", "add", "--no-status", &item]).code, 0);
+
+        let removed = peer.ctl(&["peers", "rm", &place.id]);
+
+        assert!(removed.code == 0 && removed.stderr.contains("can be switched off"), "{removed:?}");
+        assert!(reference.ctl(&["pin", "ls"]).stdout.contains(&item));
+    }
+}
+
 #[test]
 fn proc_a_peer_of_the_reference_keeps_its_copy_until_the_new_holder_has_one() {
     let Some(programs) = programs() else { return };

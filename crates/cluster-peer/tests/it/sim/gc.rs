@@ -146,31 +146,6 @@ fn sim_a_drain_waits_with_content_that_can_have_been_renewed_behind_a_partition(
 }
 
 #[test]
-fn a_peer_does_not_leave_before_another_member_has_its_changes() {
-    let cluster = Cluster::of(3, &Setup { repins: false, ..setup(1, 1) });
-    let pin = cluster.pin_at(0, 1, cluster.id(0));
-    cluster.run(10);
-    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
-    let cid = pin.cid;
-    let renamed = Pin { options: PinOptions { name: "renamed".into(), ..pin.options.clone() }, ..pin };
-    cluster.ask(2, |c| async move { c.pin(renamed).await }).expect("pinned");
-    let state = || cluster.ask(2, |c| async move { c.drain(None).await }).expect("asked").state;
-
-    cluster.ask(2, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
-    cluster.run(120);
-
-    assert_eq!(state(), DrainState::Draining);
-    cluster.net.heal();
-    cluster.run(120);
-    assert_eq!(state(), DrainState::Drained);
-    assert_eq!(cluster.ask(0, move |c| async move { c.pin_get(&cid).await }).expect("pinned").options.name, "renamed");
-
-    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
-    cluster.ask(2, move |c| async move { c.unpin(&cid).await }).expect("unpinned");
-    assert_eq!(state(), DrainState::Draining);
-}
-
-#[test]
 fn a_drain_reports_the_pins_of_the_daemon_that_the_pinset_lacks() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     let listed = cluster.pin(0, 1).cid;

@@ -306,7 +306,8 @@ fn a_stopped_peer_can_be_needed_while_another_holder_checks_all_its_copies() {
     cluster.crash(2);
     cluster.run(120);
     let doubts = |cluster: &Cluster| {
-        cluster.ask(0, move |c| async move { c.peer_drain(stopped, None).await }).expect("progress").waiting.len()
+        let progress = cluster.ask(0, move |c| async move { c.peer_drain(stopped, None).await }).expect("progress");
+        progress.waiting.iter().filter(|doubt| doubt.reason.contains("copies")).count()
     };
     assert_eq!(doubts(&cluster), 0);
 

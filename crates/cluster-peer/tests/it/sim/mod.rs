@@ -37,6 +37,7 @@ mod settings;
 mod shards;
 mod sizes;
 mod trash;
+mod unsent;
 mod uploads;
 mod waits;
 mod workers;
