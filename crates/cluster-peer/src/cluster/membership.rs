@@ -143,6 +143,7 @@ impl MainCluster {
             // The error text of the reference's Raft.
             return Err(ClusterError::Invalid("cannot remove ourselves from a 1-peer cluster".into()));
         }
+        self.check_majority_without(peer).await?;
         let is_gone = !members.contains(&peer) && !self.census.answers(&peer).await;
         // With crdt, this peer may not have received a ping of the other one yet.
         let is_member = members.contains(&peer) || !is_gone && !self.roster.has_left(&peer).await?;
@@ -150,6 +151,22 @@ impl MainCluster {
             return Ok(());
         }
         self.remove_at_once(peer, is_gone).await
+    }
+
+    /// With a leader, a removal needs a majority of the members that stay. Without that it would neither end nor be undone,
+    /// and block all changes.
+    pub(super) async fn check_majority_without(&self, peer: PeerId) -> Result<(), ClusterError> {
+        let mut staying = self.parts.consensus.peers().await?;
+        if self.parts.consensus.leadership() == Leadership::EveryPeer || !staying.remove(&peer) || staying.is_empty() {
+            return Ok(());
+        }
+        let silent = &staying - &self.census.answering(staying.clone()).await;
+        match silent.first().filter(|_| silent.len() * 2 >= staying.len()) {
+            None => Ok(()),
+            Some(silent) => Err(ClusterError::Invalid(format!(
+                "without this peer, too few raft members would answer for a majority: first start or remove {silent}"
+            ))),
+        }
     }
 
     /// Moves the pins of a peer to others, removes it, and asks it to leave. Does not wait until others have the

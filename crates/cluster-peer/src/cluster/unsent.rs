@@ -24,6 +24,7 @@ pub(super) const UNSENT: &str =
 impl MainCluster {
     /// Refuses changes for as long as the result exists. Fails unless another member has the earlier ones.
     pub(super) async fn close_for_leaving(&self) -> Result<Closed<'_>, ClusterError> {
+        self.check_majority_without(self.parts.rpc.me()).await?;
         let closed = self.pin_log.close().await;
         if self.are_changes_handed_over().await? { Ok(closed) } else { Err(ClusterError::NotReady(UNSENT)) }
     }
@@ -36,13 +37,24 @@ impl MainCluster {
         }
         let mut others = self.roster.voters().await?;
         others.remove(&self.parts.rpc.me());
-        let staying = &others - &self.roster.draining();
+        let staying = match others.is_empty() {
+            true => self.untrusted_members().await?,
+            false => &others - &self.roster.draining(),
+        };
         let bridged = self.parts.consensus.history().into_iter().flat_map(|history| history.waits_for);
         let are_all_bridged = staying.is_subset(&bridged.map(|wait| wait.peer).collect());
         let ask = |peers: &BTreeSet<PeerId>| {
             FuturesUnordered::from_iter(peers.iter().map(|peer| self.has_own_changes(*peer, are_all_bridged)))
         };
         Ok(if staying.is_empty() { ask(&others).all(ready).await } else { ask(&staying).any(ready).await })
+    }
+
+    /// Trust need not be mutual. So followers and other peers can have the pinset of one that trusts nobody.
+    async fn untrusted_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let mut members = &self.roster.present().await? | &self.roster.missing().await?;
+        members.extend(self.parts.network.remembered());
+        members.retain(|peer| *peer != self.parts.rpc.me() && !self.parts.consensus.has_left(peer));
+        Ok(members)
     }
 
     /// Whether the changes that a member has now are on the disk of this peer, which then passes them on before it leaves.
@@ -52,16 +64,19 @@ impl MainCluster {
         Ok(is_done && self.pin_log.check_writable().is_ok())
     }
 
-    /// An earlier build shows that by its digest. The reference shows only which CIDs it has, so it counts only if
-    /// `is_last_resort`.
+    /// An earlier build, and a peer that gets no records from this one, show that by their digest. The reference shows only which
+    /// CIDs it has, so it counts only if `is_last_resort`.
     async fn has_own_changes(&self, peer: PeerId, is_last_resort: bool) -> bool {
-        let asking = self.parts.rpc.call::<ClusterRpc::TakeChanges>(Target::Peer(peer), self.parts.rpc.me());
-        match in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await {
-            Some(Err(error)) if error.is_unknown_call() => match self.health.compare_digests(peer).await {
-                Some(state) => state == PinsetState::Same,
-                None => is_last_resort && self.lists_all_pins(peer).await == Ok(true),
-            },
-            answer => answer == Some(Ok(true)),
+        if self.roster.is_voter(&peer) {
+            let asking = self.parts.rpc.call::<ClusterRpc::TakeChanges>(Target::Peer(peer), self.parts.rpc.me());
+            match in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await {
+                Some(Err(error)) if error.is_unknown_call() => {}
+                answer => return answer == Some(Ok(true)),
+            }
+        }
+        match self.health.compare_digests(peer).await {
+            Some(state) => state == PinsetState::Same,
+            None => is_last_resort && self.lists_all_pins(peer).await == Ok(true),
         }
     }
 

@@ -139,6 +139,9 @@ impl Drainer<'_> {
             drop(ordering);
             tracing::info!(?order, "received a drain order");
             self.host.announce().await;
+        } else if order == DrainOrder::Drain {
+            // The operator asks whether it is drained now.
+            self.own.reopen();
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::worker::WorkerRecord;
 use cluster_core::drain::pace::Left;
 use cluster_core::drain::{Drain, HandOver, Measured, Next};
-use cluster_types::{DrainProgress, Waiting};
+use cluster_types::{DrainProgress, DrainState, Waiting};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,17 +37,17 @@ impl Drainer<'_> {
             let Ok(Some(drain)) = orders.wait_for(Option::is_some).await.map(|drain| *drain) else { return };
             orders.mark_unchanged();
             // Order: a new order replaces the old one.
-            let is_drained = tokio::select! {
+            let must_leave = tokio::select! {
                 biased;
                 _ = orders.changed() => false,
                 () = self.hand_over(drain, None, Some(&record)) => true,
             };
-            if is_drained {
-                if drain.removes
-                    && let Err(error) = self.leave_for_good(drain).await
-                {
+            if must_leave {
+                if let Err(error) = self.leave_for_good(drain).await {
                     tracing::error!(%error, "this peer is drained, but could not leave the cluster yet");
                     record.failed(&error);
+                    self.report_obstacle(&error);
+                    sleep(&*self.parts.clock, MEASURED_EVERY).await;
                     continue;
                 }
                 let _next = orders.changed().await;
@@ -57,13 +57,21 @@ impl Drainer<'_> {
     }
 
     /// Returns when other peers hold everything that this one does; or, if there is a time limit, when that is over or
-    /// nothing more can be handed over.
+    /// nothing more can be handed over. A peer that stays a member goes on measuring, because a new pin can need blocks that
+    /// only it has.
     async fn hand_over(self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) {
         let clock = &*self.parts.clock;
         let mut machine = HandOver::new(drain, clock.now().mono, limit);
         let mut common = CommonPins::new(self, self.parts.rpc.me());
         let mut unlisted = None;
+        let mut drained_with = None;
         loop {
+            let pinset = self.parts.consensus.state().digest().ok();
+            if drained_with.is_some() && pinset == drained_with {
+                sleep(clock, MEASURED_EVERY).await;
+                continue;
+            }
+            let was_drained = drained_with.take().is_some();
             let now = clock.now().mono;
             let time_left = machine.time_left(now).map(|time| time + OVERTIME);
             let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common)).await;
@@ -83,19 +91,21 @@ impl Drainer<'_> {
                     if is_ending && unlisted.is_none() {
                         progress.waiting.push(Waiting::without_pins(NOT_LISTED.to_owned()));
                     }
-                    if next == Next::Drained {
+                    if next == Next::Drained && !was_drained {
                         let (pins, bytes) = (progress.pins_done, progress.bytes_done);
                         tracing::info!(pins, bytes, "drained: other peers hold all content of this peer");
                     }
                     *self.own.progress.lock() = progress;
-                    if next != Next::Measure {
-                        return;
+                    match next {
+                        Next::Measure => {}
+                        Next::Drained if limit.is_none() && !drain.removes => drained_with = pinset,
+                        _ => return,
                     }
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot determine the drain progress");
                     record.inspect(|record| record.failed(&error));
-                    self.own.progress.lock().waiting = vec![Waiting::without_pins(error.to_string())];
+                    self.report_obstacle(&error);
                     if machine.time_left(clock.now().mono) == Some(Duration::ZERO) {
                         return;
                     }
@@ -103,6 +113,15 @@ impl Drainer<'_> {
             }
             let took = clock.now().mono.saturating_sub(now);
             sleep(clock, MEASURED_EVERY.max(backoff_after(took, REST))).await;
+        }
+    }
+
+    /// The peer does not count as drained while it cannot show that.
+    fn report_obstacle(self, error: &ClusterError) {
+        let mut progress = self.own.progress.lock();
+        progress.waiting = vec![Waiting::without_pins(error.to_string())];
+        if progress.state == DrainState::Drained {
+            progress.state = DrainState::Draining;
         }
     }
 

@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
                 (_, true) => client.peer_drain_progress(&peer).await?,
                 _ => client.peer_drain(&peer).await?,
             };
-            let progress = if wait && !cancel { wait_until_drained(client, &peer, progress).await? } else { progress };
+            let progress = if wait && !cancel { wait_until_drained(client, &peer, false).await? } else { progress };
             progress.show(*encoding);
         }
     }
@@ -163,6 +163,12 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Result<(), Failure> {
     let peer = &find_among(client, name, true).await?;
     let before = client.peer_drain_progress(peer).await;
+    // Peers of the reference and earlier versions do not support draining. They remove a peer immediately.
+    let cannot_drain = matches!(&before, Err(ClientError::Api { code: 404 | 405, .. }));
+    let before = match before {
+        Err(error) if !cannot_drain && !force => return Err(error.into()),
+        before => before,
+    };
     if let Ok(gone @ DrainProgress { answers: false, .. }) = &before {
         if loss(gone).is_none() && is_unlisted(client, peer).await {
             if gone.unknown && !force {
@@ -178,11 +184,10 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
         }
     }
     client.peer_rm(peer).await?;
-    // Peers of the reference and earlier versions do not support draining. They remove a peer immediately.
-    if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
+    if no_wait || cannot_drain {
         return Ok(());
     }
-    match (wait_until_removed(client, peer).await?, before) {
+    match (human::left_behind(&wait_until_drained(client, peer, true).await?), before) {
         (Some(left), _) => eprintln!("warning: {name} has left the cluster, but {left}"),
         (None, Ok(DrainProgress { answers: true, .. })) => {
             eprintln!("{name} has left the cluster: its machine can be switched off")
@@ -269,54 +274,54 @@ pub(super) fn so_far(progress: &DrainProgress) -> String {
     cluster_cli::terminal::harmless(&text)
 }
 
-async fn wait_until_drained(
-    client: &Client,
-    peer: &PeerId,
-    mut progress: DrainProgress,
-) -> Result<DrainProgress, Failure> {
+/// Waits until a peer is drained, and has left if it `is_removed`. Returns the last progress that it has reported itself.
+async fn wait_until_drained(client: &Client, peer: &PeerId, is_removed: bool) -> Result<DrainProgress, Failure> {
+    let failure =
+        |reason: String| Failure::local(if is_removed { "removing the peer" } else { "draining the peer" }, reason);
     let mut printer = Printer::new();
-    while progress.state == DrainState::Draining {
-        printer.say(&progress);
-        tokio::time::sleep(POLL).await;
-        progress = client.peer_drain_progress(peer).await?;
-    }
-    printer.bar.done();
-    Ok(progress)
-}
-
-/// Waits until a peer that is being removed has left. Returns what is left at its daemon.
-async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<Option<String>, Failure> {
-    let mut printer = Printer::new();
-    let mut left = None;
-    let mut answered_at = Instant::now();
-    let mut is_drained = false;
+    let mut last = DrainProgress { removes: is_removed, ..DrainProgress::default() };
+    let mut silent_since = None::<Instant>;
     let outcome = loop {
-        let mut pause = POLL;
         match client.peer_drain_progress(peer).await {
             Ok(DrainProgress { answers: true, state: DrainState::None, .. }) => {
-                break Err(Failure::local("removing the peer", "the removal was cancelled"));
+                break Err(failure(format!(
+                    "the {} was cancelled, or has not begun",
+                    if is_removed { "removal" } else { "drain" }
+                )));
+            }
+            Ok(progress @ DrainProgress { answers: true, state: DrainState::Drained, .. }) if !is_removed => {
+                break Ok(progress);
             }
             Ok(progress) if progress.answers => {
-                answered_at = Instant::now();
-                left = human::left_behind(&progress);
-                is_drained = progress.state == DrainState::Drained;
-                pause = if progress.pins_left == 0 { POLL_AT_END } else { POLL };
+                silent_since = None;
                 printer.say(&progress);
+                last = progress;
             }
-            // An unreachable peer can also be missing from the members, but that does not mean it has left.
-            Ok(DrainProgress { state: DrainState::Drained, .. }) => break Ok(left),
+            // It has left. Somebody can also have removed it while it was silent.
+            Ok(DrainProgress { state: DrainState::Drained, .. }) => {
+                break match last.removes && (silent_since.is_none() || last.pins_left == 0) {
+                    true => Ok(DrainProgress { state: DrainState::Drained, ..last }),
+                    false => Err(failure(format!("{peer} has left before it was drained: keep its data"))),
+                };
+            }
             _ => match client.id().await {
                 // The contacted peer is the one that has left, and has stopped.
-                Err(_) if is_drained => break Ok(left),
+                Err(_) if last.state == DrainState::Drained => break Ok(last),
                 Err(error) => break Err(error.into()),
-                Ok(_) if answered_at.elapsed() >= SILENT_MAX => {
-                    let text = format!("{peer} stopped answering before it had left. See `ipfs-cluster-ctl peers ls`");
-                    break Err(Failure::local("removing the peer", text));
+                Ok(_) if silent_since.get_or_insert_with(Instant::now).elapsed() >= SILENT_MAX => {
+                    break Err(failure(format!(
+                        "{peer} stopped answering before it was drained. See `ipfs-cluster-ctl peers ls`"
+                    )));
                 }
                 Ok(_) => {}
             },
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(if last.answers && last.pins_left == 0 && silent_since.is_none() {
+            POLL_AT_END
+        } else {
+            POLL
+        })
+        .await;
     };
     printer.bar.done();
     outcome

@@ -146,6 +146,26 @@ fn sim_a_drain_waits_with_content_that_can_have_been_renewed_behind_a_partition(
 }
 
 #[test]
+fn a_drained_peer_drains_again_while_it_has_the_only_blocks_of_a_new_pin() {
+    let mut cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
+    let state = |cluster: &Cluster| cluster.ask(0, |c| async move { c.drain(None).await }).expect("asked").state;
+    store(&cluster, 0, file(0));
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(120);
+    assert_eq!(state(&cluster), DrainState::Drained);
+    cluster.change(1, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+
+    cluster.ask(0, |c| async move { c.pin(Pin::new(root(0), PinOptions::default())).await }).expect("pinned");
+    cluster.run(30);
+
+    let progress = cluster.ask(0, |c| async move { c.drain(None).await }).expect("asked");
+    assert!(
+        progress.state == DrainState::Draining && progress.waiting.iter().any(|why| why.example == root(0)),
+        "{progress:?}"
+    );
+}
+
+#[test]
 fn a_drain_reports_the_pins_of_the_daemon_that_the_pinset_lacks() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     let listed = cluster.pin(0, 1).cid;

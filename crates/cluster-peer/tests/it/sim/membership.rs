@@ -238,3 +238,20 @@ fn a_follower_adds_no_peers_but_lets_new_peers_join_through_it() {
     cluster.run(30);
     assert!((0..3).all(|number| number == 1 || !cluster.members(number).contains(&gone)));
 }
+
+#[test]
+fn a_raft_peer_is_not_removed_while_the_others_would_have_no_majority() {
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(super::raft::founded_by(3)), ..setup(1, 1) });
+    let [running, stopped] = [1, 2].map(|number| cluster.id(number));
+    let remove = |cluster: &Cluster, peer| cluster.ask(0, move |c| async move { c.peer_remove(peer).await });
+    remove(&cluster, running).expect("it drains");
+    cluster.crash(2);
+    cluster.run(120);
+
+    assert!(remove(&cluster, running).is_err_and(|error| error.to_string().contains("first start or remove")));
+
+    cluster.pin_at(0, 1, cluster.id(0));
+    remove(&cluster, stopped).expect("the peer is removed");
+    cluster.run(120);
+    assert_eq!(cluster.members(0), [cluster.id(0)].into());
+}

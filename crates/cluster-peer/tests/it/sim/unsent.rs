@@ -123,3 +123,18 @@ fn a_stopped_peer_can_have_changes_of_its_own_only_with_crdt() {
         assert_eq!(progress.waiting.iter().any(|doubt| doubt.reason.contains("acknowledged changes")), expected);
     }
 }
+
+#[test]
+fn a_peer_that_trusts_nobody_still_hands_its_changes_over() {
+    let distrusting = Setup { trusted: vec![name_of(0).to_string()], ..setup(1, 1) };
+    let cluster = Cluster::with(vec![distrusting, setup(1, 1)]);
+    cluster.pin_at(0, 1, cluster.id(1));
+    order(&cluster, 0, DrainOrder::Drain);
+    cluster.run(60);
+    assert_eq!(state(&cluster, 0), DrainState::Drained);
+
+    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1)]]);
+    cluster.run(120);
+
+    assert_eq!(state(&cluster, 0), DrainState::Draining);
+}
