@@ -68,6 +68,13 @@ networkPolicy:
 # its default.
 env: {}
 
+# For backups: a Secret with the keys of a bucket, as in `[{secretRef: {name: aws}}]`; further volumes of the peers, such as a Secret with
+# the file of `backup.key_file`; and the account that has a role of AWS. The location and the schedule belong into `settings`.
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+serviceAccountName: ""
+
 # Without a limit of the memory, a peer admits as many clients as fit into its request.
 resources:
   requests: {cpu: 100m, memory: 512Mi}

@@ -58,6 +58,9 @@ spec:
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "ipfs-cluster.pod" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # A stop waits for the pins that are being made durable. It never drains.
       terminationGracePeriodSeconds: 60
       affinity:
@@ -77,6 +80,9 @@ spec:
           {{- include "ipfs-cluster.container" . | nindent 10 }}
           # The signal goes to the whole group, because a shell that waits for a command passes none on.
           command: [/usr/bin/tini, -g, --, /bin/sh, /scripts/start.sh{{ if .Values.public }}, --public{{ end }}]
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           env:
             - name: CLUSTER_PEERNAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -119,6 +125,9 @@ spec:
             - {name: cluster, mountPath: /data/ipfs-cluster}
             - {name: scripts, mountPath: /scripts, readOnly: true}
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
             - {name: tmp, mountPath: /tmp}
         {{- if .Values.kubo.enabled }}
         - name: kubo
@@ -141,6 +150,9 @@ spec:
           secret: {secretName: {{ include "ipfs-cluster.secret" . }}, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: cluster}
       spec: {{- include "ipfs-cluster.claim" (list .Values .Values.storage.size) | nindent 8 }}
