@@ -2,20 +2,24 @@
 //! there is no local state that could be lost or out of date.
 
 use crate::bucket::{Listed, SMALL_AT_ONCE};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::index::{self, Entry, UNKNOWN_LINKS};
 use crate::job::Job;
 use crate::table::{Table, Value};
 use crate::{pack, retired};
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use cluster_types::{Cid, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::cell::{Cell, Ref, RefCell};
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 /// After so many lookups, a job lets its progress be reported, and can be cancelled.
 const LOOKUPS_IN_A_ROW: u32 = 1_024;
+
+/// The most places that are noted for one block. Each backup that overlaps with another one adds one.
+const COPIES_MAX: u8 = 8;
 
 pub(crate) struct Catalog {
     blocks: RefCell<Table>,
@@ -49,7 +53,10 @@ pub(crate) struct Placed {
 pub(crate) enum Purpose {
     /// Unreliable packs are left out, and missing indexes are written.
     Backup,
-    Reading,
+    /// A pack whose blocks cannot be listed is reported.
+    Restore,
+    /// Such a pack is an error, because the blocks below its own would count as unneeded.
+    Prune,
 }
 
 impl Catalog {
@@ -63,14 +70,11 @@ impl Catalog {
         let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
         let (mut unreliable, others): (Vec<_>, Vec<_>) =
             packs.into_iter().partition(|(name, _)| retired.contains_key(name));
-        let read =
-            async |pack: (String, Listed)| job.bucket.get(&index::path(&pack.0)).await.map(|index| (pack, index));
+        let read = async |pack: (String, Listed)| read_index(job, &pack.0).await.map(|index| (pack, index));
         let mut indexes = stream::iter(others).map(read).buffered(SMALL_AT_ONCE);
         while let Some(((name, listed), index)) = indexes.try_next().await? {
-            let entries = match index.as_ref().and_then(index::decode) {
-                Some(entries) => {
-                    Some(entries).filter(|all| all.last().is_some_and(|last| last.range().end == listed.size))
-                }
+            let entries = match index {
+                Some(entries) => Some(entries).filter(|all| is_as_listed(job, all, listed)),
                 None => rebuild_index(job, &name, purpose).await?,
             };
             match entries {
@@ -78,8 +82,11 @@ impl Catalog {
                 None => unreliable.push((name, listed)),
             }
         }
-        for (name, listed) in unreliable.into_iter().filter(|_| purpose == Purpose::Reading) {
-            let entries = entries_of(job, &name).await?;
+        for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
+            let entries = match purpose {
+                Purpose::Prune => entries_of(job, &name).await?,
+                _ => job.unless_damaged(entries_of(job, &name).await).await?.unwrap_or_default(),
+            };
             catalog.add_listed(name, listed, true, &entries)?;
         }
         Ok(catalog)
@@ -103,24 +110,61 @@ impl Catalog {
         packs.len() as u32 - 1
     }
 
-    /// A block that is known already keeps its place.
+    /// A block that is known already keeps its first place, and gets a further one.
     pub(crate) fn add(&self, pack: u32, entry: &Entry) -> Result<()> {
         let (file, end) = &self.links;
         let mut value = Value::default();
         let mut out = &mut value[..];
         [pack, entry.offset, entry.length, entry.links_size()].into_iter().for_each(|number| out.put_u32(number));
         out.put_u64(end.get());
-        if self.blocks.borrow_mut().insert(&key(&entry.cid), value)? {
-            let links = entry.links.as_deref().unwrap_or_default();
-            file.write_all_at(links, end.get())?;
-            end.set(end.get() + links.len() as u64);
+        for copy in 0..COPIES_MAX {
+            if self.blocks.borrow_mut().insert(&key_of_copy(&entry.cid, copy), value)? {
+                let links = entry.links.as_deref().unwrap_or_default();
+                file.write_all_at(links, end.get())?;
+                end.set(end.get() + links.len() as u64);
+                break;
+            }
         }
         self.packs.borrow_mut()[pack as usize].data_bytes += u64::from(entry.length);
         Ok(())
     }
 
+    /// The first place of a block.
     pub(crate) fn get(&self, cid: Cid) -> Result<Option<Placed>> {
-        let Some(value) = self.blocks.borrow().get(&key(&cid))? else { return Ok(None) };
+        self.get_copy(cid, 0)
+    }
+
+    /// Reads a block from any pack but this one, and reports those at which that fails.
+    pub(crate) async fn read_other_copy(&self, job: &Job, cid: Cid, failed: u32) -> Result<Option<Bytes>> {
+        for copy in 0..COPIES_MAX {
+            let Some(Placed { pack, entry }) = self.get_copy(cid, copy)? else { break };
+            if pack == failed {
+                continue;
+            }
+            let range = entry.range_to_request();
+            let read = self.read_range(job, pack, range.clone()).await?;
+            match read.and_then(|bytes| entry.checked_data(&bytes, range.start)) {
+                Some(data) => return Ok(Some(data)),
+                None => job.object_damaged(self.path_of(pack), "is damaged").await,
+            }
+        }
+        Ok(None)
+    }
+
+    /// `None`: the pack is missing or unreadable, which is reported.
+    pub(crate) async fn read_range(&self, job: &Job, pack: u32, range: Range<u64>) -> Result<Option<Bytes>> {
+        let name = self.path_of(pack);
+        let size = self.packs()[pack as usize].size;
+        let read = job.bucket.read_range(&name, size, range).await;
+        job.unless_damaged(read.and_then(|bytes| bytes.ok_or_else(|| Error::damaged(name, "is missing")))).await
+    }
+
+    pub(crate) fn path_of(&self, pack: u32) -> String {
+        pack::path(&self.packs()[pack as usize].name)
+    }
+
+    fn get_copy(&self, cid: Cid, copy: u8) -> Result<Option<Placed>> {
+        let Some(value) = self.blocks.borrow().get(&key_of_copy(&cid, copy))? else { return Ok(None) };
         let mut value = &value[..];
         let [pack, offset, length, size] = [(); 4].map(|()| value.get_u32());
         let mut links = (size != UNKNOWN_LINKS).then(|| vec![0; size as usize]);
@@ -158,21 +202,40 @@ pub(crate) fn key(cid: &Cid) -> Vec<u8> {
     cid::Cid::new_v1(cid.codec(), *cid.hash()).to_bytes()
 }
 
+fn key_of_copy(cid: &Cid, copy: u8) -> Vec<u8> {
+    [&[copy][..], &key(cid)].concat()
+}
+
 /// The blocks that a pack should have, by its index or else by its own bytes.
 pub(crate) async fn entries_of(job: &Job, name: &str) -> Result<Vec<Entry>> {
-    match job.bucket.get(&index::path(name)).await?.as_ref().and_then(index::decode) {
+    match read_index(job, name).await? {
         Some(entries) => Ok(entries),
-        None => Ok(pack::scan(&job.bucket.get(&pack::path(name)).await?.unwrap_or_default()).0),
+        None => Ok(pack::scan(&job.bucket.read(&pack::path(name)).await?.unwrap_or_default().bytes).0),
     }
 }
 
-/// `None`: the pack is damaged too, or was just removed.
+/// `None`: it is missing, damaged or unreadable. Its pack says the same.
+pub(crate) async fn read_index(job: &Job, name: &str) -> Result<Option<Vec<Entry>>> {
+    match job.bucket.read(&index::path(name)).await {
+        Err(Error::Unreadable { .. }) => Ok(None),
+        read => Ok(read?.and_then(|plain| index::decode(&plain.bytes))),
+    }
+}
+
+/// Whether a pack has the size that follows from its index.
+pub(crate) fn is_as_listed(job: &Job, entries: &[Entry], listed: Listed) -> bool {
+    entries.last().is_some_and(|last| job.bucket.fits(listed.size, last.range().end))
+}
+
+/// `None`: the pack is damaged or unreadable too, or was just removed.
 async fn rebuild_index(job: &Job, name: &str, purpose: Purpose) -> Result<Option<Vec<Entry>>> {
-    let (entries, None) = pack::scan(&job.bucket.get(&pack::path(name)).await?.unwrap_or_default()) else {
-        return Ok(None);
+    let plain = match job.bucket.read(&pack::path(name)).await {
+        Err(Error::Unreadable { .. }) => return Ok(None),
+        read => read?.unwrap_or_default(),
     };
+    let (entries, None) = pack::scan(&plain.bytes) else { return Ok(None) };
     if purpose == Purpose::Backup {
-        job.bucket.put(&index::path(name), index::encode(&entries)).await?;
+        job.bucket.put(&index::path(name), job.bucket.seal(index::encode(&entries))).await?;
     }
     Ok(Some(entries))
 }

@@ -1,25 +1,33 @@
-//! The component: it starts one job at a time, passes its reports on, and remembers how it has ended.
+//! The component: it starts one job at a time, passes its reports on, and has the cluster remember how it has ended.
 
-use crate::config::BackupConfig;
+use crate::config::{BackupConfig, Location, SETTING};
 use crate::error::{Error, Result};
+use crate::history::{History, Kind};
 use crate::job::{Job, Reports};
+use crate::memory::PeerMemory;
+use crate::retention::Retention;
 use crate::source::Members;
-use crate::status::{ROW, Status};
-use crate::{create, listed, location, manifest, prune, restore, schedule, verify};
+use crate::status::{self, INHERITED, Inherited};
+use crate::{create, listed, location, prune, restore, schedule, verify};
 use async_trait::async_trait;
 use cluster_component::component::{Adder, Backups, Component, Started};
+use cluster_component::config::{Live, Settings};
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::ports::Clock;
 use cluster_component::rpc::{Caller, Cluster, Rpc, RpcError, Target};
-use cluster_component::tasks::TaskScope;
+use cluster_component::tasks::{TaskScope, blocking};
 use cluster_types::Timestamp;
-use cluster_types::backup::{BackupHealth, BackupOrder, BackupReport, BackupTotals};
+use cluster_types::backup::{
+    BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, BackupTotals, RestoreOrder,
+};
+use cluster_types::job::JobKind;
 use cluster_types::store::Datastore;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use std::num::NonZeroU32;
+use ring::digest::{SHA256, digest};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -29,17 +37,24 @@ const REPORTS_AHEAD: usize = 256;
 /// Lists can run next to a job. Each takes a thread.
 const LISTS_MAX: usize = 8;
 
+const NO_LOCATION: &str = "this peer has no backup location (run `ipfs-cluster-ctl config set backup.location LOCATION`, or use \
+                           the peer that has one in its service.json)";
+
 /// What [`BackupComponent`] needs.
 #[allow(missing_debug_implementations)] // A clock has no `Debug`.
 pub struct Parts {
-    /// Reaches the pinset and the blocks.
+    /// Reaches the pinset, the records and the blocks.
     pub rpc: Rpc,
     /// Stores and pins what is restored.
     pub adder: Arc<dyn Adder>,
-    /// Keeps the outcome of the last jobs.
+    /// The datastore of the peer.
     pub store: Arc<dyn Datastore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// The settings of the cluster.
+    pub settings: Settings,
+    /// A follower has no records, and makes backups for itself.
+    pub is_follower: bool,
     /// The folder for temporary files.
     pub scratch: PathBuf,
 }
@@ -47,146 +62,124 @@ pub struct Parts {
 /// The component that makes and restores backups.
 #[allow(missing_debug_implementations)] // As above.
 pub struct BackupComponent {
-    pub(crate) config: BackupConfig,
+    pub(crate) config: Live<BackupConfig>,
     pub(crate) parts: Parts,
+    /// Whether the peer's own configuration has a schedule.
+    has_own_schedule: bool,
+    memory: PeerMemory,
+    inherited: OnceLock<Inherited>,
     tasks: OnceLock<TaskScope>,
     jobs: Arc<Semaphore>,
     lists: Arc<Semaphore>,
-    status: Mutex<Status>,
+    /// Until when the schedule waits after a failure, by the steady clock, and the configuration with which it has failed.
+    paused: Mutex<Option<(Duration, Arc<BackupConfig>)>>,
+}
+
+/// What a job does.
+pub(crate) enum Task {
+    Ordered(BackupOrder, BackupOptions),
+    ScheduledBackup,
+    ScheduledCheck { share: f64 },
+    ScheduledPrune,
+}
+
+impl Task {
+    /// As what it is listed among the jobs.
+    fn job_kind(&self) -> Option<JobKind> {
+        match self {
+            Self::Ordered(order, _) => listed::kind_of(order),
+            Self::ScheduledBackup => Some(JobKind::Backup),
+            Self::ScheduledCheck { .. } => Some(JobKind::BackupVerify),
+            Self::ScheduledPrune => Some(JobKind::Prune),
+        }
+    }
 }
 
 impl BackupComponent {
     /// Creates the component. It does not open the location until there is a job.
     #[must_use]
     pub fn new(config: BackupConfig, parts: Parts) -> Self {
-        let jobs = Arc::new(Semaphore::new(1));
-        let lists = Arc::new(Semaphore::new(LISTS_MAX));
-        let status = Mutex::new(Status { location: config.location.clone(), ..Status::default() });
-        Self { config, parts, tasks: OnceLock::new(), jobs, lists, status }
+        let memory = match parts.is_follower {
+            true => PeerMemory::Follower(Arc::new(Arc::clone(&parts.store).into())),
+            false => PeerMemory::Cluster(parts.rpc.clone()),
+        };
+        Self {
+            config: parts.settings.follow(&config),
+            parts,
+            has_own_schedule: config.interval.0 > 0,
+            memory,
+            inherited: OnceLock::new(),
+            tasks: OnceLock::new(),
+            jobs: Arc::new(Semaphore::new(1)),
+            lists: Arc::new(Semaphore::new(LISTS_MAX)),
+            paused: Mutex::default(),
+        }
     }
 
     pub(crate) fn now(&self) -> Timestamp {
         self.parts.clock.now().wall
     }
 
-    pub(crate) fn status(&self) -> Status {
-        self.status.lock().clone()
+    /// A folder in the file of one peer is another location than the same path at another peer.
+    pub(crate) fn history(&self, config: &BackupConfig) -> History<PeerMemory> {
+        let me = self.parts.rpc.me();
+        let host = match config.parsed_location() {
+            Some(Location::Folder(_)) if self.parts.settings.is_set(SETTING) => String::new(),
+            Some(Location::Folder(_)) => me.to_string(),
+            _ => config.endpoint.trim_end_matches('/').to_owned(),
+        };
+        let name = format!("{host} {}", config.location.trim_end_matches('/'));
+        let place = hex::encode(&digest(&SHA256, name.as_bytes()).as_ref()[..8]);
+        let inherited = self.inherited_for(config).and_then(|it| it.last_backup);
+        History { memory: self.memory.clone(), me, place, inherited }
     }
 
-    /// This needs no sync: if the write is lost, a backup is made early.
-    pub(crate) fn remember(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut self.status.lock());
-        if let Err(error) = ROW.set(&*self.parts.store, Some(&self.status())) {
-            tracing::warn!(%error, "cannot store the outcome of a backup: a restart will forget it");
+    fn inherited_for(&self, config: &BackupConfig) -> Option<&Inherited> {
+        self.inherited.get().filter(|it| it.location == config.location)
+    }
+
+    /// Leaves the scheduled backups to other members for this time, or until the settings change.
+    pub(crate) fn pause(&self, time: Duration) {
+        *self.paused.lock() = Some((self.parts.clock.now().mono + time, self.config.get()));
+    }
+
+    pub(crate) fn is_pausing(&self) -> bool {
+        let paused = self.paused.lock().clone();
+        paused.is_some_and(|(until, config)| self.parts.clock.now().mono < until && config == self.config.get())
+    }
+
+    pub(crate) async fn offer_for(&self, place: &str) -> BackupOffer {
+        let config = self.config.get();
+        if self.history(&config).place != place {
+            BackupOffer::Unable
+        } else if self.jobs.available_permits() == 0 {
+            BackupOffer::Busy
+        } else if config.interval.0 == 0
+            || blocking(|| location::open(&config).is_err())
+            || self.parts.rpc.call::<Cluster::HasPinset>(Target::Local, ()).await.is_err()
+        {
+            BackupOffer::Unable
+        } else if self.is_pausing() {
+            BackupOffer::Failed
+        } else {
+            BackupOffer::Ready
         }
     }
 
-    /// The turn is free again before the reader learns of the end.
-    async fn run_job(&self, order: &BackupOrder, reports: &Reports, turn: OwnedSemaphorePermit) {
-        let ended = self.carry_out(order, reports).await;
-        self.record(order, &ended);
-        drop(turn);
-        let _cancelled = reports.send(ended.map(BackupReport::Done).map_err(RpcError::from)).await;
-    }
-
-    async fn carry_out(&self, order: &BackupOrder, reports: &Reports) -> Result<BackupTotals> {
-        let job = Job::new(location::open(&self.config)?, self.parts.scratch.clone(), self.now(), reports.clone());
-        // The work comes first, because only it can end.
-        tokio::select! {
-            biased;
-            done = Box::pin(self.work(&job, order)) => done.map(|()| job.totals()),
-            never = job.report_progress(&*self.parts.clock) => match never {},
+    pub(crate) fn begin(self: Arc<Self>, task: Task) -> Result<Started<BackupReport>, ClusterError> {
+        let config = self.config.get();
+        if config.location.is_empty() {
+            return Err(ClusterError::Invalid(NO_LOCATION.into()));
         }
-    }
-
-    async fn work(&self, job: &Job, order: &BackupOrder) -> Result<()> {
-        let rpc = &self.parts.rpc;
-        match order {
-            BackupOrder::List => {
-                for backup in manifest::list(&job.bucket).await? {
-                    job.report(BackupReport::Backup(backup.summary())).await;
-                }
-                Ok(())
-            }
-            BackupOrder::Create => {
-                // A peer that is still receiving the pinset would save a part of it as the whole.
-                rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
-                if self.status().last_backup.is_some() {
-                    location::check_is_mounted(&self.config)?;
-                }
-                let backup = create::run(job, &Members::new(rpc.clone(), job.started_at)).await?;
-                tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
-                self.remember(|status| status.last_backup = Some(backup.started_at));
-                Ok(())
-            }
-            BackupOrder::Verify => verify::run(job).await,
-            BackupOrder::Prune { keep, is_dry_run } => prune::run(job, self.keep(*keep)?, *is_dry_run).await,
-            BackupOrder::Restore(order) => {
-                rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
-                restore::run(job, rpc, &*self.parts.adder, order).await
-            }
-        }
-    }
-
-    fn keep(&self, given: Option<u32>) -> Result<NonZeroU32> {
-        let missing = "say how many complete backups must stay: give --keep with 1 or more, or set backup.keep";
-        NonZeroU32::new(given.unwrap_or(self.config.keep)).ok_or_else(|| Error::Invalid(missing.into()))
-    }
-
-    fn record(&self, order: &BackupOrder, ended: &Result<BackupTotals>) {
-        let failure = |job: &str| ended.as_ref().err().map(|error| format!("the last {job} has failed: {error}"));
-        let BackupTotals { pins_failed, objects_damaged, .. } = ended.as_ref().copied().unwrap_or_default();
-        match order {
-            BackupOrder::Create => {
-                let advice = "`ipfs-cluster-ctl backup create` lists them";
-                let lack = (pins_failed > 0).then(|| {
-                    format!("the last backup is incomplete: pins that lack content: {pins_failed} ({advice})")
-                });
-                self.remember(|status| status.of_backup = failure("backup").or(lack));
-            }
-            BackupOrder::Prune { is_dry_run: false, .. } => {
-                self.remember(|status| status.of_prune = failure("prune of backups"))
-            }
-            BackupOrder::Verify if ended.is_ok() => {
-                let damage =
-                    "the backups are damaged (run `ipfs-cluster-ctl backup` with create, then prune, then verify)";
-                self.remember(|status| status.of_verify = (pins_failed + objects_damaged > 0).then(|| damage.into()));
-            }
-            _ => {}
-        }
-    }
-}
-
-#[async_trait]
-impl Component for BackupComponent {
-    async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        let stored = ROW.get(&*self.parts.store);
-        let stored = stored.map_err(|error| StartError { component: "backup", reason: error.to_string() })?;
-        if let Some(stored) = stored.filter(|stored| stored.location == self.config.location) {
-            *self.status.lock() = stored;
-        }
-        self.tasks.get_or_init(|| tasks.clone());
-        if self.config.interval.0 > 0 {
-            schedule::start(self, tasks);
-        }
-        Ok(())
-    }
-
-    async fn shutdown(&self) {}
-}
-
-impl Backups for BackupComponent {
-    fn run(self: Arc<Self>, order: BackupOrder) -> Result<Started<BackupReport>, ClusterError> {
-        if let BackupOrder::Prune { keep, .. } = order {
-            self.keep(keep).map_err(|error| ClusterError::Invalid(error.to_string()))?;
+        if let Task::Ordered(BackupOrder::Prune { keep, .. }, _) = task {
+            retention(&config, keep).map_err(|error| ClusterError::Invalid(error.to_string()))?;
         }
         let tasks = self.tasks.get().cloned().ok_or(ClusterError::NotReady("the peer is starting"))?;
-        let turns = if order == BackupOrder::List { &self.lists } else { &self.jobs };
+        let turns = if matches!(task, Task::Ordered(BackupOrder::List, _)) { &self.lists } else { &self.jobs };
         let busy = "this peer is already making, verifying, pruning or restoring a backup (retry when that has ended)";
         let turn = Arc::clone(turns).try_acquire_owned().map_err(|_| ClusterError::Invalid(busy.into()))?;
         let (tx, mut rx) = mpsc::channel(REPORTS_AHEAD);
-        let listed =
-            listed::kind_of(&order).map(|kind| tasks.jobs().begin(self.parts.rpc.me(), kind, &self.parts.clock));
+        let listed = task.job_kind().map(|kind| tasks.jobs().begin(self.parts.rpc.me(), kind, &self.parts.clock));
         let stopping = tasks.stopping();
         let job = move || {
             // A job can be dropped at any point, so both reasons to end come before it.
@@ -195,7 +188,7 @@ impl Backups for BackupComponent {
                     biased;
                     () = stopping.cancelled() => drop(tx.try_send(Err(ClusterError::Shutdown.into()))),
                     () = tx.closed() => {}
-                    () = self.run_job(&order, &tx, turn) => {}
+                    () = self.run_job(&config, &task, &tx, turn) => {}
                 }
             });
         };
@@ -211,7 +204,159 @@ impl Backups for BackupComponent {
         Ok((shown, reports.map(|report| report.map(|report| vec![report])).boxed()))
     }
 
-    fn health(&self) -> BackupHealth {
-        BackupHealth { problems: self.status().problems(self.now(), self.config.interval.get()) }
+    /// The turn is free again before the reader learns of the end.
+    async fn run_job(&self, config: &BackupConfig, task: &Task, reports: &Reports, turn: OwnedSemaphorePermit) {
+        let history = self.history(config);
+        let ended = self.carry_out(config, &history, task, reports).await;
+        if let Some((kind, name)) = task.job_kind().and_then(remembered_as) {
+            let failure =
+                ended.as_ref().err().map(|error| format!("the last {name} has failed: {error} (at {})", history.me));
+            if let Err(error) = history.set_failure(kind, failure).await {
+                tracing::warn!(%error, "the cluster cannot remember how the {name} has ended");
+            }
+        }
+        drop(turn);
+        let _cancelled = reports.send(ended.map(BackupReport::Done).map_err(RpcError::from)).await;
+    }
+
+    async fn carry_out(
+        &self,
+        config: &BackupConfig,
+        history: &History<PeerMemory>,
+        task: &Task,
+        reports: &Reports,
+    ) -> Result<BackupTotals> {
+        let job = Job::new(location::open(config)?, self.parts.scratch.clone(), self.now(), reports.clone());
+        // The work comes first, because only it can end.
+        tokio::select! {
+            biased;
+            done = Box::pin(self.work(&job, config, history, task)) => done.map(|()| job.totals()),
+            never = job.report_progress(&*self.parts.clock) => match never {},
+        }
+    }
+
+    async fn work(&self, job: &Job, config: &BackupConfig, history: &History<PeerMemory>, task: &Task) -> Result<()> {
+        let rpc = &self.parts.rpc;
+        match task {
+            Task::Ordered(BackupOrder::List, _) => {
+                for backup in history.survey(&job.bucket).await?.backups {
+                    job.report(BackupReport::Backup(backup.summary())).await;
+                }
+                Ok(())
+            }
+            Task::Ordered(BackupOrder::Create, options) => {
+                self.create(job, config, history, options.takes_over).await?;
+                history.set_restore(None).await
+            }
+            Task::ScheduledBackup => self.create(job, config, history, false).await,
+            Task::Ordered(BackupOrder::Verify, _) => verify::run(job, history, None).await,
+            Task::ScheduledCheck { share } => verify::run(job, history, Some(*share)).await,
+            Task::Ordered(BackupOrder::Prune { keep, is_dry_run }, _) => {
+                let order =
+                    prune::Order { retention: retention(config, *keep)?, is_scheduled: false, is_dry_run: *is_dry_run };
+                prune::run(job, history, order).await
+            }
+            Task::ScheduledPrune => {
+                let order = prune::Order { retention: retention(config, None)?, is_scheduled: true, is_dry_run: false };
+                prune::run(job, history, order).await
+            }
+            Task::Ordered(BackupOrder::Restore(order), options) if options.only_lost => {
+                let is_dry_run = order.is_dry_run;
+                if **order != (RestoreOrder { is_dry_run, ..RestoreOrder::default() }) || options.adds_settings {
+                    return Err(Error::Invalid(
+                        "--lost is for all pins without a copy: remove the other options".into(),
+                    ));
+                }
+                rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
+                restore::lost::run(job, history, (rpc, &*self.parts.adder), is_dry_run).await
+            }
+            Task::Ordered(BackupOrder::Restore(order), options) => {
+                rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
+                restore::run(job, history, (rpc, &*self.parts.adder), order, *options).await
+            }
+        }
+    }
+
+    async fn create(
+        &self,
+        job: &Job,
+        config: &BackupConfig,
+        history: &History<PeerMemory>,
+        takes_over: bool,
+    ) -> Result<()> {
+        let rpc = &self.parts.rpc;
+        // A peer that is still receiving the pinset, or is cut off, would save a part of it as the whole.
+        rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
+        rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
+        if history.inherited.is_some() || history.read().await?.last_finished(&history.place).is_some() {
+            location::check_is_mounted(config)?;
+        }
+        let members = Members::new(rpc.clone(), job.started_at).with_settings(self.parts.settings.clone());
+        let backup = create::run(job, history, &members, takes_over).await?;
+        tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
+        Ok(())
+    }
+}
+
+fn retention(config: &BackupConfig, keep: Option<u32>) -> Result<Retention> {
+    let retention = Retention { last: keep.unwrap_or(config.keep), ..config.retention() };
+    if retention.is_empty() || keep == Some(0) {
+        return Err(Error::Invalid(
+            "say how many backups must stay: give --keep with 1 or more, or set backup.keep".into(),
+        ));
+    }
+    Ok(retention)
+}
+
+fn remembered_as(kind: JobKind) -> Option<(Kind, &'static str)> {
+    match kind {
+        JobKind::Backup => Some((Kind::Backup, "backup")),
+        JobKind::Prune => Some((Kind::Prune, "prune of backups")),
+        JobKind::BackupVerify => Some((Kind::Check, "check of backups")),
+        _ => None,
+    }
+}
+
+#[async_trait]
+impl Component for BackupComponent {
+    async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        let stored = INHERITED.get(&*self.parts.store);
+        let stored = stored.map_err(|error| StartError { component: "backup", reason: error.to_string() })?;
+        self.inherited.get_or_init(|| stored.unwrap_or_default());
+        self.tasks.get_or_init(|| tasks.clone());
+        schedule::start(self, tasks);
+        Ok(())
+    }
+
+    async fn shutdown(&self) {}
+}
+
+#[async_trait]
+impl Backups for BackupComponent {
+    fn run(self: Arc<Self>, order: BackupOrder, options: BackupOptions) -> Result<Started<BackupReport>, ClusterError> {
+        self.begin(Task::Ordered(order, options))
+    }
+
+    async fn health(&self) -> Result<BackupHealth, ClusterError> {
+        let config = self.config.get();
+        let history = self.history(&config);
+        let remembered = history.read().await?;
+        let own = (!config.location.is_empty()).then_some(history.place.as_str());
+        let mut problems = status::problems(&remembered, own, self.now());
+        problems
+            .extend(self.inherited_for(&config).into_iter().flat_map(|it| it.problems(&remembered, &history.place)));
+        // Setting any key at a peer without a location sets that for all.
+        if self.has_own_schedule && own.is_none() {
+            problems.push(format!(
+                "the settings of the cluster have no backup location, and so end the backups in the configuration of {}: run \
+                 `ipfs-cluster-ctl config set backup.location LOCATION backup.interval 24h`, or `config unset backup.location`",
+                history.me
+            ));
+        }
+        Ok(BackupHealth { problems })
+    }
+
+    async fn offer(&self, place: &str) -> BackupOffer {
+        self.offer_for(place).await
     }
 }

@@ -3,21 +3,22 @@
 
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
+use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Checksum, INCOMPLETE, MANIFEST, Manifest, PINS, RECORDS, STARTED, VERSION};
+use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, PINS, RECORDS, Stored};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
 use crate::walk::{Walk, lacks_both, replaced_by};
-use bytes::Bytes;
-use cluster_types::backup::{Backup, BackupReport, BackupState};
+use cluster_types::backup::{Backup, BackupReport};
 use cluster_types::{Cid, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::time::Duration;
 
 /// Each of them has one batch of blocks in memory.
 const PINS_AT_ONCE: usize = 4;
@@ -27,6 +28,9 @@ const FILE_BYTES: usize = if cfg!(test) { 1_000 } else { 4 << 20 };
 
 /// How often the pinset is read at most. Each reading has only the pins that were added during the one before.
 const READINGS_MAX: usize = 5;
+
+/// Clocks that differ by more are worth a note.
+const CLOCKS_DIFFER: Duration = Duration::from_secs(3600);
 
 /// Lines of an export, in a temporary file.
 struct Spool(RefCell<BufWriter<File>>);
@@ -41,16 +45,31 @@ struct Creation<'a, S> {
     left_out: Cell<Option<Pin>>,
 }
 
-pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
+/// `takes_over`: the location is continued as it is, whoever has used it last.
+pub(crate) async fn run(
+    job: &Job,
+    history: &History<impl Memory>,
+    source: &impl Source,
+    takes_over: bool,
+) -> Result<Backup> {
     let id = manifest::new_id(job.started_at);
-    // Refuses a location with a newer format.
-    manifest::list(&job.bucket).await?;
+    let survey = history.survey(&job.bucket).await?;
+    if !takes_over {
+        survey.check_is_ours(&job.bucket).await?;
+    }
     job.accept();
-    job.bucket.put(&manifest::path(&id, STARTED), Bytes::new()).await?;
+    let sequence = history.begin(&id, &survey, takes_over).await?;
+    manifest::begin(&job.bucket, &id, sequence, history.me).await?;
+    let is_ahead = |backup: &&Stored| backup.summary().started_at.saturating_since(job.started_at) > CLOCKS_DIFFER;
+    if let Some(ahead) = survey.backups.last().filter(is_ahead) {
+        job.note(format!("the previous backup, {}, is dated in the future: check the clocks of the peers", ahead.id))
+            .await;
+    }
     let mut listed = Table::new(&job.scratch)?;
     let pins = read_pins(job, source, &mut listed).await?;
     let records = Spool::new(job)?;
-    source.records().await?.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
+    let saved = source.records(job.bucket.key.is_some()).await?;
+    saved.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
     let catalog = Catalog::load(job, Purpose::Backup).await?;
     let this = Creation {
         job,
@@ -67,10 +86,25 @@ pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
         files.extend(upload(job, &id, kind, lines).await?);
     }
     if let Err(error) = retired::check(&job.bucket, &this.catalog.needed()).await {
-        manifest::remove(&job.bucket, &id, files.keys()).await?;
+        for file in files.keys() {
+            job.bucket.delete(&manifest::path(&id, file)).await?;
+        }
         return Err(error);
     }
-    finish(job, id, files).await
+    let totals = job.totals();
+    let manifest = Manifest {
+        pins: totals.pins + totals.pins_failed,
+        pins_incomplete: totals.pins_failed,
+        uploaded_bytes: totals.bytes,
+        content_bytes: Some(this.catalog.packs().iter().filter_map(|pack| pack.needed_bytes).sum()),
+        sequence,
+        files,
+        ..Manifest::default()
+    };
+    let backup = manifest::finish(&job.bucket, &id, manifest).await?;
+    history.finish(&backup, sequence).await?;
+    job.report(BackupReport::Backup(backup.clone())).await;
+    Ok(backup)
 }
 
 /// Returns the pins that were not `listed` before: all except the roots of sharded content, and these roots.
@@ -101,25 +135,12 @@ async fn upload(job: &Job, id: &str, kind: &str, lines: Spool) -> Result<BTreeMa
         bytes.push(b'\n');
         if bytes.len() >= FILE_BYTES || lines.peek().is_none() {
             let name = format!("{kind}{:06}.json", files.len() + 1);
-            files.insert(name.clone(), Checksum::of(&bytes));
-            job.bucket.put(&manifest::path(id, &name), std::mem::take(&mut bytes)).await?;
+            let stored = job.bucket.seal(std::mem::take(&mut bytes));
+            files.insert(name.clone(), Checksum::of(&stored));
+            job.bucket.put(&manifest::path(id, &name), stored).await?;
         }
     }
     Ok(files)
-}
-
-async fn finish(job: &Job, id: String, files: BTreeMap<String, Checksum>) -> Result<Backup> {
-    let totals = job.totals();
-    let pins = totals.pins + totals.pins_failed;
-    let pins_incomplete = totals.pins_failed;
-    let uploaded_bytes = totals.bytes;
-    let manifest = Manifest { version: VERSION, pins, pins_incomplete, uploaded_bytes, files };
-    let text = serde_json::to_vec_pretty(&manifest).expect("a manifest has only numbers and texts");
-    job.bucket.put(&manifest::path(&id, MANIFEST), text).await?;
-    let state = if pins_incomplete == 0 { BackupState::Complete } else { BackupState::Incomplete };
-    let backup = Backup { id, state, started_at: job.started_at, pins, pins_incomplete, uploaded_bytes };
-    job.report(BackupReport::Backup(backup.clone())).await;
-    Ok(backup)
 }
 
 impl<S: Source> Creation<'_, S> {

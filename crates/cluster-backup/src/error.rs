@@ -16,6 +16,9 @@ pub(crate) enum Error {
     /// Other objects can still be used.
     #[error("{name} {problem} (run `ipfs-cluster-ctl backup verify`)")]
     Damaged { name: String, problem: String },
+    /// The same, but the object can be whole, so nothing follows from it.
+    #[error("{name} {problem} (check its permissions, its storage class and its disk)")]
+    Unreadable { name: String, problem: String },
     /// Retry at once.
     #[error("{0}; no finished backup was harmed (run the command again)")]
     Conflict(String),
@@ -34,6 +37,12 @@ impl Error {
 impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
         Self::Cluster(error.into())
+    }
+}
+
+impl From<Error> for ClusterError {
+    fn from(error: Error) -> Self {
+        RpcError::from(error).into()
     }
 }
 

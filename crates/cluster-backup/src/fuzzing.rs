@@ -1,10 +1,14 @@
-//! Checks that hold for the readers of packs, indexes, manifests, lines and AWS profiles, whatever they get.
+//! Checks that hold for the readers of packs, indexes, manifests, lines, encrypted objects and AWS profiles, whatever they get.
 
+use crate::encryption::Key;
 use crate::location::profile;
-use crate::manifest::{self, Checksum, Manifest, VERSION};
+use crate::manifest::{self, Checksum, Manifest};
 use crate::{index, pack};
 use bytes::Bytes;
 use cluster_types::{Cid, Pin, StateEntry};
+use std::sync::LazyLock;
+
+static KEY: LazyLock<Key> = LazyLock::new(Key::generate);
 
 /// One input of each kind. The index lacks its checksum, which [`check`] adds.
 #[must_use]
@@ -20,10 +24,19 @@ pub fn samples() -> Vec<Vec<u8>> {
     let mut index = index::encode(&pack.entries);
     index.truncate(index.len() - ring::digest::SHA256_OUTPUT_LEN);
     let files = [("pins-000001.json".to_owned(), Checksum::of(&line))].into();
-    let manifest = Manifest { version: VERSION, pins: 1, pins_incomplete: 0, uploaded_bytes: 1, files };
+    let manifest = Manifest { pins: 1, uploaded_bytes: 1, files, ..Manifest::default() }.sealed("", None);
+    let encrypted = KEY.encrypt(&line).to_vec();
     let name = b"20301231T180000.000Z-1a2b3c4d-000001";
     let profile = b"[default]\nregion = a\ns3 =\n  b = c\n";
-    vec![pack.bytes, index, serde_json::to_vec(&manifest).unwrap_or_default(), line, name.into(), profile.into()]
+    vec![
+        pack.bytes,
+        index,
+        serde_json::to_vec(&manifest).unwrap_or_default(),
+        line,
+        encrypted,
+        name.into(),
+        profile.into(),
+    ]
 }
 
 /// # Panics
@@ -40,9 +53,15 @@ pub fn check(input: &[u8]) {
         }
         assert_eq!(index::decode(&index::encode(&entries).into()), Some(entries));
     }
+    assert!(KEY.decrypt(input).bytes.len() <= input.len());
     let text = String::from_utf8_lossy(input);
-    let _any =
-        (Manifest::parse(input), manifest::parse_line(input), pack::job_of(&text), profile::section(&text, "default"));
+    let _any = (
+        Manifest::parse(input, "", None),
+        Key::parse(&text).is_some(),
+        manifest::parse_line(input),
+        pack::job_of(&text),
+        profile::section(&text, "default"),
+    );
 }
 
 #[test]

@@ -40,6 +40,11 @@ impl Entry {
         u64::from(self.offset)..u64::from(self.offset) + u64::from(self.length)
     }
 
+    /// A request must not be empty, and a block can be. Its CID is before it.
+    pub(crate) fn range_to_request(&self) -> Range<u64> {
+        self.range().start.saturating_sub(1)..self.range().end
+    }
+
     /// Its data, if that matches its CID. `bytes` are those of the pack from `start` on.
     pub(crate) fn checked_data(&self, bytes: &Bytes, start: u64) -> Option<Bytes> {
         let from = usize::try_from(u64::from(self.offset).checked_sub(start)?).ok()?;

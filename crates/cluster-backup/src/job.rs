@@ -105,10 +105,10 @@ impl Job {
         }
     }
 
-    /// Reports a damaged object, for a job that continues without it.
+    /// Reports a damaged or unreadable object, for a job that continues without it.
     pub(crate) async fn unless_damaged<T>(&self, result: Result<T>) -> Result<Option<T>> {
         match result {
-            Err(Error::Damaged { name, problem }) => {
+            Err(Error::Damaged { name, problem } | Error::Unreadable { name, problem }) => {
                 self.object_damaged(name, problem).await;
                 Ok(None)
             }

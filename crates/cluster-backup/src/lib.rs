@@ -1,27 +1,33 @@
 //! Backups of a whole cluster in a folder or an S3 bucket: the pinset as an export, the users, and the content as CAR
 //! files. `docs/design/backups.md` has the format and the invariants.
 //!
-//! Reading order: the format (`pack`, `index`, `manifest`); `catalog` (where each block is) and `walk` (which blocks a
-//! pin needs); the jobs (`create`, `restore`, `verify`, `prune`), and `retired` (why they can run at the same time);
-//! `component` and `schedule`, which start them. `location` opens the `bucket`.
+//! Reading order: the format (`pack`, `index`, `manifest`, `encryption`); `catalog` (where each block is) and `walk` (which
+//! blocks a pin needs); `history` (what the cluster remembers); the jobs (`create`, `restore`, `verify`, `prune` with
+//! `retention`), and `retired` (why they can run at the same time); `component` and `schedule`, which start them, and `status`.
+//! `location` opens the `bucket`, and `link` retries its requests.
 
 mod bucket;
 mod catalog;
 mod component;
 mod config;
 mod create;
+mod encryption;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod history;
 mod index;
 mod job;
+mod link;
 mod listed;
 mod location;
 mod manifest;
+mod memory;
 mod pack;
 mod packer;
 mod prune;
 mod restore;
+mod retention;
 mod retired;
 mod schedule;
 mod source;

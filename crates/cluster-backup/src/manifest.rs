@@ -2,18 +2,23 @@
 //! manifest. The manifest is written last and removed first, so a backup exists as long as it does.
 
 use crate::bucket::{Bucket, Listed, SMALL_AT_ONCE};
+use crate::encryption::Key;
 use crate::error::{Error, Result};
+use crate::job::Job;
+use bytes::Bytes;
 use cluster_types::backup::{Backup, BackupState};
-use cluster_types::{StateEntry, Timestamp};
+use cluster_types::{PeerId, StateEntry, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 pub(crate) const MANIFEST: &str = "manifest.json";
-/// An empty file, which tells a prune that the backup may be running.
+/// It has the ID of the peer, and tells a prune that the backup may be running.
 pub(crate) const STARTED: &str = "started";
+/// The beginning of the name of an empty file. The number after it orders the backups, also those without a manifest.
+const SEQUENCE: &str = "sequence-";
 
 /// The beginnings of the names of files: pins with all their content, the other pins, and records.
 pub(crate) const PINS: &str = "pins-";
@@ -22,13 +27,40 @@ pub(crate) const RECORDS: &str = "records-";
 
 const FOLDER: &str = "backups";
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) version: u32,
+    /// 0 in version 1, which lacks the fields that have a default.
+    #[serde(default)]
+    pub(crate) sequence: u64,
     pub(crate) pins: u64,
     pub(crate) pins_incomplete: u64,
     pub(crate) uploaded_bytes: u64,
+    /// The size of the blocks of its pins. A shared block can count for each.
+    #[serde(default)]
+    pub(crate) content_bytes: Option<u64>,
+    /// As they are stored.
     pub(crate) files: BTreeMap<String, Checksum>,
+    /// The name of the key, if the location is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    /// Of the ID and all other fields: their SHA-256, or the tag of the key.
+    #[serde(default)]
+    pub(crate) digest: String,
+}
+
+/// Why the manifest of a finished backup cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    Missing,
+    Damaged,
+    Unreadable(String),
+    /// It was written with another key than the peer has. One of the two can have none.
+    OtherKey {
+        is_encrypted: bool,
+    },
+    /// This program must not judge or change such a location.
+    Newer(u32),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,8 +73,8 @@ pub(crate) struct Checksum {
 pub(crate) struct Stored {
     pub(crate) id: String,
     pub(crate) objects: BTreeMap<String, Listed>,
-    /// `None`: it is unfinished. The error says what is wrong with the manifest.
-    pub(crate) manifest: Option<serde_json::Result<Manifest>>,
+    /// `None`: it is unfinished.
+    pub(crate) manifest: Option<Result<Manifest, Flaw>>,
 }
 
 impl Checksum {
@@ -52,20 +84,49 @@ impl Checksum {
 }
 
 impl Manifest {
-    /// The outer error is for another version: this program must not judge or change such a location.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<serde_json::Result<Self>, u32> {
+    /// With a key, only a manifest that was written with it counts.
+    pub(crate) fn parse(bytes: &[u8], id: &str, key: Option<&Key>) -> Result<Self, Flaw> {
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,
         }
-        match serde_json::from_slice(bytes) {
-            Ok(Versioned { version }) if version > VERSION => Err(version),
-            _ => Ok(serde_json::from_slice(bytes)),
+        let parsed = serde_json::from_slice::<Self>(bytes).ok();
+        // First, so that a damaged version or name of the key does not stop all work at the location.
+        if let Some(found) = &parsed
+            && let sealed = found.clone().sealed(id, key)
+            && sealed.digest == found.digest
+        {
+            return if sealed == *found { Ok(sealed) } else { Err(Flaw::Damaged) };
         }
+        match (serde_json::from_slice(bytes), parsed) {
+            (Ok(Versioned { version }), _) if version > VERSION => Err(Flaw::Newer(version)),
+            (_, Some(found)) if found.key != key.map(Key::name) => {
+                Err(Flaw::OtherKey { is_encrypted: found.key.is_some() })
+            }
+            (_, Some(found)) if found.version == 1 && key.is_none() && found.digest.is_empty() => Ok(found),
+            _ => Err(Flaw::Damaged),
+        }
+    }
+
+    /// Sets the version, the name of the key, and the digest.
+    pub(crate) fn sealed(self, id: &str, key: Option<&Key>) -> Self {
+        let bare = Self { version: VERSION, key: key.map(Key::name), digest: String::new(), ..self };
+        let text = [id.as_bytes(), &serde_json::to_vec(&bare).expect("a manifest has only numbers and texts")].concat();
+        Self { digest: key.map_or_else(|| Checksum::of(&text).sha256, |key| key.tag(&text)), ..bare }
     }
 }
 
 impl Stored {
+    pub(crate) fn intact_manifest(&self) -> Option<&Manifest> {
+        self.manifest.as_ref()?.as_ref().ok()
+    }
+
+    /// 0 for a backup of version 1.
+    pub(crate) fn sequence(&self) -> u64 {
+        let named = || self.objects.keys().find_map(|file| file.strip_prefix(SEQUENCE)?.parse().ok());
+        self.intact_manifest().map(|manifest| manifest.sequence).or_else(named).unwrap_or(0)
+    }
+
     pub(crate) fn summary(&self) -> Backup {
         let started_at = time_of(&self.id).unwrap_or_default();
         let known = Backup { id: self.id.clone(), started_at, ..Backup::default() };
@@ -87,7 +148,7 @@ impl Stored {
 
     /// Whether the content of all pins in this file had never arrived. No other pins of a complete backup lack any.
     pub(crate) fn has_only_awaited(&self, file: &str) -> bool {
-        file.starts_with(INCOMPLETE) && matches!(&self.manifest, Some(Ok(manifest)) if manifest.pins_incomplete == 0)
+        file.starts_with(INCOMPLETE) && self.intact_manifest().is_some_and(|manifest| manifest.pins_incomplete == 0)
     }
 
     /// The files of a kind that it has, or should have.
@@ -98,22 +159,49 @@ impl Stored {
 
     /// Reads a file, and checks it if there is a manifest.
     pub(crate) async fn read(&self, bucket: &Bucket, file: &str) -> Result<Vec<StateEntry>> {
-        let name = path(&self.id, file);
-        let bytes = bucket.get(&name).await?.ok_or_else(|| Error::damaged(&name, "is missing"))?;
-        if let Some(Ok(manifest)) = &self.manifest
-            && manifest.files.get(file) != Some(&Checksum::of(&bytes))
-        {
-            return Err(Error::damaged(name, "does not match its manifest"));
+        match self.read_lines(bucket, file).await? {
+            (entries, None) => Ok(entries),
+            (_, Some(problem)) => Err(Error::damaged(path(&self.id, file), problem)),
         }
-        let lines = bytes.split_inclusive(|byte| *byte == b'\n').map(parse_line);
-        lines.collect::<Option<_>>().ok_or_else(|| Error::damaged(name, "has an invalid line"))
     }
 
-    /// The error if its manifest is damaged.
+    /// The valid lines of a file. Damage is reported.
+    pub(crate) async fn salvage(&self, job: &Job, file: &str) -> Result<Vec<StateEntry>> {
+        let (entries, problem) =
+            job.unless_damaged(self.read_lines(&job.bucket, file).await).await?.unwrap_or_default();
+        if let Some(problem) = problem {
+            job.object_damaged(path(&self.id, file), format!("{problem}: only its valid lines are used")).await;
+        }
+        Ok(entries)
+    }
+
+    async fn read_lines(&self, bucket: &Bucket, file: &str) -> Result<(Vec<StateEntry>, Option<&'static str>)> {
+        let name = path(&self.id, file);
+        let stored = bucket.get(&name).await?.ok_or_else(|| Error::damaged(&name, "is missing"))?;
+        let differs = self.intact_manifest().is_some_and(|it| it.files.get(file) != Some(&Checksum::of(&stored)));
+        let plain = bucket.unseal(stored);
+        let lines = Vec::from_iter(plain.bytes.split_inclusive(|byte| *byte == b'\n').map(parse_line));
+        let is_invalid = plain.is_damaged || lines.iter().any(Option::is_none);
+        let problem = differs.then_some("does not match its manifest").or(is_invalid.then_some("has an invalid line"));
+        Ok((lines.into_iter().flatten().collect(), problem))
+    }
+
+    /// The error if it is finished, and its manifest cannot be used.
     pub(crate) fn check_manifest(&self) -> Result<()> {
+        let name = path(&self.id, MANIFEST);
         match &self.manifest {
-            Some(Err(error)) => Err(Error::damaged(path(&self.id, MANIFEST), format!("is damaged: {error}"))),
-            _ => Ok(()),
+            None | Some(Ok(_)) => Ok(()),
+            Some(Err(Flaw::Missing)) => Err(Error::damaged(name, "is missing")),
+            Some(Err(Flaw::Unreadable(problem))) => Err(Error::Unreadable { name, problem: problem.clone() }),
+            Some(Err(_)) => Err(Error::damaged(name, "is damaged, or was changed")),
+        }
+    }
+
+    /// The same, also if it is unfinished.
+    pub(crate) fn check_is_finished(&self) -> Result<()> {
+        match self.manifest {
+            None => Err(Error::damaged(path(&self.id, MANIFEST), "is missing, so the backup can lack pins")),
+            Some(_) => self.check_manifest(),
         }
     }
 }
@@ -148,6 +236,7 @@ pub(crate) async fn list_objects(bucket: &Bucket) -> Result<BTreeMap<String, BTr
     };
     let is_ours = |file: &str| {
         [MANIFEST, STARTED].contains(&file)
+            || file.strip_prefix(SEQUENCE).is_some_and(|number| number.parse::<u32>().is_ok())
             || [PINS, INCOMPLETE, RECORDS].into_iter().any(|kind| is_numbered(file, kind))
     };
     let mut all = BTreeMap::<String, BTreeMap<_, _>>::new();
@@ -162,23 +251,73 @@ pub(crate) async fn list_objects(bucket: &Bucket) -> Result<BTreeMap<String, BTr
 /// All backups, the oldest first.
 pub(crate) async fn list(bucket: &Bucket) -> Result<Vec<Stored>> {
     let read = async |(id, objects): (String, BTreeMap<String, Listed>)| {
-        let bytes = if objects.contains_key(MANIFEST) { bucket.get(&path(&id, MANIFEST)).await? } else { None };
-        let newer = |version| {
-            Error::Invalid(format!(
-                "the backup {id} has format {version}, and this program knows only {VERSION} (upgrade the peer)"
-            ))
+        let bytes = if objects.contains_key(MANIFEST) { bucket.get(&path(&id, MANIFEST)).await } else { Ok(None) };
+        let manifest = match bytes {
+            Err(Error::Unreadable { problem, .. }) => Some(Err(Flaw::Unreadable(problem))),
+            bytes => bytes?.map(|bytes| Manifest::parse(&bytes, &id, bucket.key.as_ref())),
         };
-        let manifest = bytes.map(|bytes| Manifest::parse(&bytes)).transpose().map_err(newer)?;
-        Ok(Stored { id, objects, manifest })
+        Ok::<_, Error>(Stored { id, objects, manifest })
     };
-    stream::iter(list_objects(bucket).await?).map(read).buffered(SMALL_AT_ONCE).try_collect().await
+    let mut all: Vec<_> =
+        stream::iter(list_objects(bucket).await?).map(read).buffered(SMALL_AT_ONCE).try_collect().await?;
+    all.sort_by_key(Stored::sequence);
+    check_is_usable(bucket, &all)?;
+    Ok(all)
 }
 
-/// Removes the manifest of a backup, and then these files.
-pub(crate) async fn remove(bucket: &Bucket, id: &str, files: impl IntoIterator<Item = &String>) -> Result<()> {
+/// Fails for a newer format, and if no manifest counts because the peer has the wrong key or cannot read.
+fn check_is_usable(bucket: &Bucket, all: &[Stored]) -> Result<()> {
+    let is_any_intact = all.iter().any(|backup| backup.intact_manifest().is_some());
+    for backup in all {
+        let problem = match &backup.manifest {
+            Some(Err(Flaw::Newer(version))) => {
+                format!("has format {version}, and this program knows only {VERSION} (upgrade the peer)")
+            }
+            _ if is_any_intact => continue,
+            Some(Err(Flaw::Unreadable(_))) => return backup.check_manifest(),
+            Some(Err(Flaw::OtherKey { is_encrypted: false })) => {
+                "is not encrypted, and backup.key_file is set (unset it, or choose a new location for encrypted backups)".into()
+            }
+            Some(Err(Flaw::OtherKey { .. })) if bucket.key.is_some() => {
+                "is encrypted with another key (correct backup.key_file)".into()
+            }
+            Some(Err(Flaw::OtherKey { .. })) => "is encrypted (set backup.key_file)".into(),
+            _ => continue,
+        };
+        return Err(Error::Invalid(format!("the backup {} {problem}", backup.id)));
+    }
+    Ok(())
+}
+
+/// Shows that a backup is running.
+pub(crate) async fn begin(bucket: &Bucket, id: &str, sequence: u64, peer: PeerId) -> Result<()> {
+    bucket.put(&path(id, STARTED), peer.to_string()).await?;
+    bucket.put(&path(id, &format!("{SEQUENCE}{sequence:06}")), Bytes::new()).await
+}
+
+/// Writes the manifest, and returns the backup as the location then shows it.
+pub(crate) async fn finish(bucket: &Bucket, id: &str, manifest: Manifest) -> Result<Backup> {
+    let manifest = manifest.sealed(id, bucket.key.as_ref());
+    let text = serde_json::to_vec_pretty(&manifest).expect("a manifest has only numbers and texts");
+    bucket.put(&path(id, MANIFEST), text).await?;
+    let objects = bucket.list(&format!("{FOLDER}/{id}")).await?;
+    let is_there = objects.contains_key(STARTED) && objects.contains_key(MANIFEST);
+    let backup = Stored { id: id.to_owned(), objects, manifest: Some(Ok(manifest)) }.summary();
+    if is_there && backup.state != BackupState::Damaged {
+        return Ok(backup);
+    }
     bucket.delete(&path(id, MANIFEST)).await?;
-    for file in files {
-        bucket.delete(&path(id, file)).await?;
+    Err(Error::Conflict(format!(
+        "the location does not list the files of the backup {id}, or a prune has removed them"
+    )))
+}
+
+/// What an interruption leaves of a backup counts as neither running nor finished.
+pub(crate) async fn remove(bucket: &Bucket, backup: &Stored) -> Result<()> {
+    let first = [STARTED, MANIFEST];
+    let others = backup.objects.keys().map(String::as_str).filter(|file| !first.contains(file));
+    for file in first.into_iter().chain(others) {
+        bucket.delete(&path(&backup.id, file)).await?;
     }
     Ok(())
 }

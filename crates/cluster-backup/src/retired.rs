@@ -5,8 +5,8 @@
 //!
 //! * A backup stores its packs, then its pins, and then [checks](check) that the packs it needs exist and are not
 //!   retired. Only then it writes its manifest.
-//! * A prune retires packs, and then checks that no pins have appeared that it has not seen, and that the packs it keeps
-//!   are not retired. Only then it removes packs.
+//! * A prune retires packs, and then checks that no pins have appeared that it has not seen, and that the packs with the
+//!   other copies of their blocks are not retired. Only then it removes packs.
 //!
 //! So of two jobs that conflict, at least one notices the other, and fails.
 
@@ -28,9 +28,13 @@ pub(crate) async fn retire(bucket: &Bucket, pack: &str) -> Result<()> {
     bucket.put(&path(pack), Bytes::new()).await
 }
 
+pub(crate) async fn list(bucket: &Bucket) -> Result<Names> {
+    pack::list(bucket, FOLDER, "").await
+}
+
 /// The retired packs, and all packs. In this order, a pack that is only in the second list was not retired at the call.
 pub(crate) async fn list_with_packs(bucket: &Bucket) -> Result<(Names, Names)> {
-    let retired = pack::list(bucket, FOLDER, "").await?;
+    let retired = list(bucket).await?;
     Ok((retired, pack::list(bucket, pack::FOLDER, pack::SUFFIX).await?))
 }
 

@@ -2,6 +2,7 @@
 //! node stores none of them.
 
 use crate::error::Result;
+use crate::history;
 use crate::pack::BLOCK_BYTES_MAX;
 use bytes::Bytes;
 use cluster_component::PageStream;
@@ -28,7 +29,8 @@ const FETCHED_AT_ONCE: usize = 8;
 pub(crate) trait Source {
     fn export(&self) -> PageStream<StateEntry, RpcError>;
 
-    async fn records(&self) -> Result<Records>;
+    /// Those that a backup saves. Unlike passwords and tokens, the secrets of settings are not hashed.
+    async fn records(&self, with_secrets: bool) -> Result<Records>;
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool>;
 
@@ -52,6 +54,8 @@ pub(crate) struct Found {
 
 pub(crate) struct Members {
     rpc: Rpc,
+    /// Knows which settings have secrets. By default, all do.
+    settings: Settings,
     /// A holder checks a copy once for this number.
     occasion: u64,
     /// Peers that have failed are asked last.
@@ -76,7 +80,12 @@ impl Found {
 
 impl Members {
     pub(crate) fn new(rpc: Rpc, started_at: Timestamp) -> Self {
-        Self { rpc, occasion: started_at.unix_nanos().cast_unsigned(), failed: RefCell::default() }
+        let occasion = started_at.unix_nanos().cast_unsigned();
+        Self { rpc, settings: Settings::default(), occasion, failed: RefCell::default() }
+    }
+
+    pub(crate) fn with_settings(self, settings: Settings) -> Self {
+        Self { settings, ..self }
     }
 
     /// Those of these blocks that a member has. Nothing is fetched, and a peer that has failed is not asked again.
@@ -141,10 +150,10 @@ impl Source for Members {
         self.rpc.stream::<Cluster::Export>(Target::Local, ())
     }
 
-    async fn records(&self) -> Result<Records> {
+    async fn records(&self, with_secrets: bool) -> Result<Records> {
         let mut records = self.rpc.call::<Accounts::Records>(Target::Local, String::new()).await?;
-        // Unlike passwords and tokens, their secrets are not hashed.
-        records.retain(|key, _| !key.starts_with(Settings::PREFIX));
+        let is_secret = |key: &str| key.starts_with(Settings::PREFIX) && !self.settings.is_public(key);
+        records.retain(|key, _| !key.starts_with(history::PREFIX) && (with_secrets || !is_secret(key)));
         Ok(records)
     }
 

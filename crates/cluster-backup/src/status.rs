@@ -1,57 +1,145 @@
-//! What a peer remembers of its jobs, and what follows from that: when the next backup is due, and what `health` says.
+//! What follows from the records: when the next backup is due, and what `health` says. It needs evidence: a recent complete backup,
+//! and a recent check.
 
+use crate::history::{Kind, Plan, Remembered};
 use cluster_types::Timestamp;
 use cluster_types::store::{StoredValue, Table};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(crate) const ROW: StoredValue<Status> = StoredValue::new(Table::Peer, b"backup");
+/// It is only read.
+pub(crate) const INHERITED: StoredValue<Inherited> = StoredValue::new(Table::Peer, b"backup");
 
+/// How often an operator should verify a location that the schedule does not check.
+const CHECKED_BY_HAND_EVERY: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// What a peer has remembered of its backups of version 1.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Status {
-    /// The status of another location does not count.
+pub(crate) struct Inherited {
+    /// That of another location does not count.
     pub(crate) location: String,
-    /// Since when the peer has had both something to back up and a schedule, while there is no backup yet.
-    pub(crate) expected_since: Option<Timestamp>,
     /// When the last finished backup began.
     pub(crate) last_backup: Option<Timestamp>,
     /// What was wrong with the last job of each kind.
-    pub(crate) of_backup: Option<String>,
-    pub(crate) of_prune: Option<String>,
-    pub(crate) of_verify: Option<String>,
+    of_backup: Option<String>,
+    of_verify: Option<String>,
 }
 
-impl Status {
-    /// A last backup in the future means that the clock was wrong.
-    pub(crate) fn is_due(&self, now: Timestamp, interval: Duration) -> bool {
-        self.last_backup.is_none_or(|last| last > now || now.saturating_since(last) >= interval)
+impl Inherited {
+    /// Those about which the records say nothing yet.
+    pub(crate) fn problems(&self, remembered: &Remembered, place: &str) -> impl Iterator<Item = String> {
+        let of_backup = self.of_backup.clone().filter(|_| remembered.last_finished(place).is_none());
+        of_backup.into_iter().chain(self.of_verify.clone().filter(|_| remembered.checked(place).is_none()))
     }
+}
 
-    /// A backup is late if it has not finished one interval after it was due.
-    pub(crate) fn problems(&self, now: Timestamp, interval: Duration) -> Vec<String> {
-        let due = self.last_backup.map(|last| last.saturating_add(interval)).or(self.expected_since);
-        let late = due.filter(|due| !interval.is_zero() && now.saturating_since(*due) > interval).map(|due| {
-            format!("the backup is late: it was due at {} (see the log, or raise backup.interval)", due.trunc_secs())
-        });
-        [&self.of_backup, &late, &self.of_prune, &self.of_verify].into_iter().flatten().cloned().collect()
+/// A last backup in the future means that a clock is or was wrong.
+pub(crate) fn is_due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> bool {
+    remembered.checked(place).is_some_and(|checked| checked.must_heal)
+        || remembered.last_finished(place).is_none_or(|(last, _)| distance(last, now) >= interval)
+}
+
+/// The problems of all scheduled locations, and of the peer's `own`.
+pub(crate) fn problems(remembered: &Remembered, own: Option<&str>, now: Timestamp) -> Vec<String> {
+    let places = BTreeSet::from_iter(remembered.plans().map(|(place, _)| place).chain(own));
+    let restore = remembered.restore().map(|begun| {
+        format!(
+            "the restore from a backup that began at {} has not finished: wait for it, or run `ipfs-cluster-ctl backup restore` \
+             again. `backup create` accepts the cluster as it is",
+            begun.trunc_secs()
+        )
+    });
+    restore.into_iter().chain(places.into_iter().flat_map(|place| problems_at(remembered, place, now))).collect()
+}
+
+fn problems_at(remembered: &Remembered, place: &str, now: Timestamp) -> Vec<String> {
+    let mut all = Vec::from_iter(Kind::ALL.into_iter().filter_map(|kind| remembered.failure(place, kind)));
+    let last = remembered.last_finished(place);
+    if let Some((_, pins @ 1..)) = last {
+        let advice = "`ipfs-cluster-ctl backup create` lists them";
+        all.push(format!("the last backup is incomplete: pins that lack content: {pins} ({advice})"));
     }
+    let vanished = remembered.vanished(place);
+    if let Some(id) = vanished.last() {
+        all.push(format!(
+            "backups have vanished from their location: {}, such as {id} (find out why; then put them back and run \
+             `ipfs-cluster-ctl backup verify`, or accept the loss with `backup create --take-over`)",
+            vanished.len()
+        ));
+    }
+    let checked = remembered.checked(place).unwrap_or_default();
+    if let Some(id) = checked.damaged.iter().rfind(|id| !vanished.contains(id)) {
+        all.push(format!(
+            "the backups are damaged, such as {id} (run `ipfs-cluster-ctl backup` with create, then prune, then verify)"
+        ));
+    }
+    if let Some(plan) = remembered.plan(place) {
+        all.extend(lateness(&plan, last.map(|(started_at, _)| started_at), now));
+        all.extend(last.and_then(|_| unchecked(&plan, checked.completed_at, now)));
+    }
+    all
+}
+
+/// A backup is late if it has not finished one interval after it was due. A date in the future is no evidence either.
+fn lateness(plan: &Plan, last: Option<Timestamp>, now: Timestamp) -> Option<String> {
+    let interval = plan.interval.get();
+    let last = last.filter(|last| last.saturating_since(now) <= interval);
+    let due = last.map_or(plan.since, |last| last.saturating_add(interval).max(plan.since.min(now)));
+    (distance(due, now) > interval && (now > due || last.is_none())).then(|| {
+        format!(
+            "the backup is late: it was due at {} (see the log, or raise backup.interval). If the peer {} is gone, give another \
+             one access to {}, or end the schedule with `ipfs-cluster-ctl config set backup.interval 0`",
+            due.trunc_secs(),
+            plan.peer,
+            plan.location
+        )
+    })
+}
+
+fn unchecked(plan: &Plan, completed_at: Option<Timestamp>, now: Timestamp) -> Option<String> {
+    let period = Some(plan.check_interval.get()).filter(|it| !it.is_zero()).unwrap_or(CHECKED_BY_HAND_EVERY);
+    let since = completed_at.unwrap_or(plan.since);
+    (distance(since, now) > period.max(plan.interval.get()).saturating_mul(3)).then(|| {
+        let advice = "run `ipfs-cluster-ctl backup verify`, and set backup.check_interval";
+        format!("the backups at {} have not all been read since {} ({advice})", plan.location, since.trunc_secs())
+    })
+}
+
+fn distance(one: Timestamp, other: Timestamp) -> Duration {
+    one.saturating_since(other).max(other.saturating_since(one))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster_types::{GoDuration, PeerId};
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp::from_unix(seconds, 0)
+    }
+
+    fn plan() -> Plan {
+        let [interval, check_interval] = [10, 100].map(GoDuration::from_secs);
+        Plan { location: String::new(), peer: PeerId::random(), interval, check_interval, since: at(100) }
+    }
 
     #[test]
-    fn a_backup_is_due_after_one_interval_and_late_after_two() {
-        let at = |seconds| Timestamp::from_unix(seconds, 0);
-        let interval = Duration::from_secs(10);
-        let state = |status: &Status, now| (status.is_due(at(now), interval), status.problems(at(now), interval).len());
-        let made = Status { last_backup: Some(at(100)), ..Status::default() };
-        let first = Status { expected_since: Some(at(100)), ..Status::default() };
+    fn a_backup_is_late_one_interval_after_it_was_due() {
+        let is_late = |last: Option<i64>, now| lateness(&plan(), last.map(at), at(now)).is_some();
 
-        assert_eq!([99, 109, 110, 121].map(|now| state(&made, now)), [(true, 0), (false, 0), (true, 0), (true, 1)]);
-        assert_eq!([110, 111].map(|now| state(&first, now)), [(true, 0), (true, 1)]);
-        assert_eq!(made.problems(at(1_000), Duration::ZERO), Vec::<String>::new());
+        assert_eq!([195, 200, 220, 221].map(|now| is_late(Some(200), now)), [false, false, false, true]);
+        assert_eq!([110, 111].map(|now| is_late(None, now)), [false, true]);
+        assert_eq!([110, 111].map(|now| is_late(Some(5), now)), [false, true], "the schedule is newer than the backup");
+        assert!(is_late(Some(9_000), 200), "the backup is from the future");
+    }
+
+    #[test]
+    fn a_check_is_overdue_after_three_intervals() {
+        let is_overdue = |last: Option<i64>, now| unchecked(&plan(), last.map(at), at(now)).is_some();
+
+        assert_eq!([400, 401].map(|now| is_overdue(None, now)), [false, true]);
+        assert_eq!([800, 801].map(|now| is_overdue(Some(500), now)), [false, true]);
     }
 }

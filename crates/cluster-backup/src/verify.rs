@@ -1,39 +1,88 @@
-//! Reads and hashes every object, and checks that each backup has all blocks of its pins. A damaged pack is retired, so
-//! that the next backup uploads its blocks again.
+//! Reads and hashes the packs, and checks that each backup has all blocks of its pins. A damaged pack is retired, so
+//! that the next backup uploads its blocks again. The schedule reads only a part of the packs at a time, and takes the indexes
+//! of the others at their word.
 
 use crate::bucket::Listed;
-use crate::catalog::Catalog;
+use crate::catalog::{self, Catalog};
 use crate::error::{Error, Result};
+use crate::history::{Checked, History, Memory};
 use crate::index::{self, Entry};
 use crate::job::Job;
-use crate::manifest::{self, INCOMPLETE, PINS, RECORDS, Stored};
+use crate::manifest::{self, INCOMPLETE, MANIFEST, PINS, RECORDS, Stored};
 use crate::table::Table;
 use crate::walk::Walk;
 use crate::{pack, retired};
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Pin, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Each of them is in memory.
 const PACKS_AT_ONCE: usize = 3;
 
-pub(crate) async fn run(job: &Job) -> Result<()> {
-    let mut backups = manifest::list(&job.bucket).await?;
-    backups.retain(|backup| backup.manifest.is_some());
-    if backups.is_empty() {
+/// `share`: reads only this part of the bytes, after the packs that were read last, and at least one pack.
+pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option<f64>) -> Result<()> {
+    let mut survey = history.survey(&job.bucket).await?;
+    survey.backups.retain(|backup| backup.manifest.is_some());
+    if survey.backups.is_empty() && survey.vanished.is_empty() {
         return Err(Error::Invalid("there is no finished backup to verify (check backup.location)".into()));
     }
     job.accept();
-    let catalog = check_packs(job).await?;
-    let mut whole = Table::new(&job.scratch)?;
-    for backup in &backups {
-        let summary = backup.summary();
-        let state =
-            if check_backup(job, &catalog, backup, &mut whole).await? { summary.state } else { BackupState::Damaged };
-        job.report(BackupReport::Backup(Backup { state, ..summary })).await;
+    for (id, _) in &survey.vanished {
+        job.object_damaged(manifest::path(id, MANIFEST), "is missing").await;
+    }
+    let before = history.read().await?.checked(&history.place).unwrap_or_default();
+    let retired = retired::list(&job.bucket).await?;
+    let packs = list_packs(job).await?;
+    let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
+    let is_last = due.last() == packs.keys().next_back();
+    let (catalog, damaged) = check_packs(job, packs, |name| due.contains(name) || retired.contains_key(name)).await?;
+    let mut must_heal = before.must_heal;
+    // Another cluster's location is only read.
+    for name in damaged.iter().filter(|name| survey.is_ours && !retired.contains_key(*name)) {
+        match retired::retire(&job.bucket, name).await {
+            Ok(()) => must_heal = true,
+            Err(error) => job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await,
+        }
+    }
+    let checked = Checked {
+        damaged: check_backups(job, &catalog, &survey.backups).await?,
+        after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
+        completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
+        must_heal,
+    };
+    if let Err(error) = history.set_checked(&checked, &survey).await {
+        job.note(format!("the cluster cannot remember this check: {error}")).await;
     }
     Ok(())
+}
+
+fn next_part(packs: &BTreeMap<String, Listed>, after: &str, share: f64) -> BTreeSet<String> {
+    let mut left = packs.values().map(|pack| pack.size).sum::<u64>() as f64 * share;
+    let mut part = BTreeSet::new();
+    for (name, pack) in packs.iter().filter(|(name, _)| name.as_str() > after) {
+        part.insert(name.clone());
+        left -= pack.size as f64;
+        if left <= 0.0 {
+            break;
+        }
+    }
+    // A prune can have removed the rest of the last round.
+    if part.is_empty() { packs.keys().next_back().cloned().into_iter().collect() } else { part }
+}
+
+/// Returns the IDs of those that are damaged.
+async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Result<Vec<String>> {
+    let mut whole = Table::new(&job.scratch)?;
+    let mut damaged = Vec::new();
+    for backup in backups {
+        let summary = backup.summary();
+        let state =
+            if check_backup(job, catalog, backup, &mut whole).await? { summary.state } else { BackupState::Damaged };
+        damaged.extend((state == BackupState::Damaged).then(|| backup.id.clone()));
+        job.report(BackupReport::Backup(Backup { state, ..summary })).await;
+    }
+    Ok(damaged)
 }
 
 /// Returns the packs, and reports those that are missing.
@@ -42,46 +91,65 @@ pub(crate) async fn list_packs(job: &Job) -> Result<BTreeMap<String, Listed>> {
     let packs = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
     for name in indexes.keys().filter(|name| !packs.contains_key(*name)) {
         // A prune may have removed both meanwhile.
-        if job.bucket.get(&index::path(name)).await?.is_some() {
+        if catalog::read_index(job, name).await?.is_some() {
             job.object_damaged(pack::path(name), "is missing").await;
         }
     }
     Ok(packs)
 }
 
-/// Returns a catalog of the good blocks.
-async fn check_packs(job: &Job) -> Result<Catalog> {
-    let packs = list_packs(job).await?;
+/// Returns a catalog of the good blocks, and the packs that are damaged or unreadable. A pack that is not due is read only if its
+/// index does not fit.
+async fn check_packs(
+    job: &Job,
+    packs: BTreeMap<String, Listed>,
+    is_due: impl Fn(&String) -> bool,
+) -> Result<(Catalog, Vec<String>)> {
     let catalog = Catalog::empty(job)?;
-    let check = async |(name, listed): (String, _)| check_pack(job, &name).await.map(|good| (name, listed, good));
+    let check = async |(name, listed): (String, Listed)| {
+        let index = if is_due(&name) { None } else { catalog::read_index(job, &name).await? };
+        let checked = match index.filter(|entries| catalog::is_as_listed(job, entries, listed)) {
+            Some(entries) => (entries, true),
+            None => {
+                let checked = check_pack(job, &name).await?;
+                job.count(|totals| totals.bytes += checked.0.iter().map(|entry| u64::from(entry.length)).sum::<u64>());
+                checked
+            }
+        };
+        Ok::<_, Error>((name, listed, checked))
+    };
+    let mut damaged = Vec::new();
     let mut checked = stream::iter(packs).map(check).buffered(PACKS_AT_ONCE);
-    while let Some((name, listed, good)) = checked.try_next().await? {
-        job.count(|totals| totals.bytes += good.iter().map(|entry| u64::from(entry.length)).sum::<u64>());
+    while let Some((name, listed, (good, is_whole))) = checked.try_next().await? {
+        damaged.extend((!is_whole).then(|| name.clone()));
         catalog.add_listed(name, listed, false, &good)?;
     }
-    Ok(catalog)
+    Ok((catalog, damaged))
 }
 
-/// Returns the good blocks of a pack.
-async fn check_pack(job: &Job, name: &str) -> Result<Vec<Entry>> {
-    let index = job.bucket.get(&index::path(name)).await?.map(|bytes| index::decode(&bytes));
-    let Some(bytes) = job.unless_damaged(job.bucket.get(&pack::path(name)).await).await?.flatten() else {
-        return Ok(Vec::new());
+/// Reads and hashes a pack, and reports what is wrong. Returns its good blocks, and whether it is free of damage. One that
+/// is gone has neither blocks nor damage.
+pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, bool)> {
+    let index = job.unless_damaged(job.bucket.read(&index::path(name)).await).await?.flatten();
+    let index = index.map(|plain| index::decode(&plain.bytes));
+    let plain = match job.unless_damaged(job.bucket.read(&pack::path(name)).await).await? {
+        Some(Some(plain)) => plain,
+        read => return Ok((Vec::new(), read.is_some())),
     };
     if index == Some(None) {
         job.object_damaged(index::path(name), "is damaged: the next backup rebuilds it").await;
     }
-    let (found, damage) = pack::scan(&bytes);
+    let (found, damage) = pack::scan(&plain.bytes);
     let index = index.flatten();
     let differs = index.as_ref().is_some_and(|index| *index != found);
-    let Some(damage) = damage.or_else(|| differs.then(|| "it differs from its index".into())) else { return Ok(found) };
+    let damage = plain.is_damaged.then(|| "a part of it cannot be decrypted".into()).or(damage);
+    let Some(damage) = damage.or_else(|| differs.then(|| "it differs from its index".into())) else {
+        return Ok((found, true));
+    };
     job.object_damaged(pack::path(name), format!("is damaged: {damage}")).await;
-    if let Err(error) = retired::retire(&job.bucket, name).await {
-        job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await;
-    }
     let mut good = index.unwrap_or(found);
-    good.retain(|entry| entry.checked_data(&bytes, 0).is_some());
-    Ok(good)
+    good.retain(|entry| entry.checked_data(&plain.bytes, 0).is_some());
+    Ok((good, false))
 }
 
 /// Whether a backup still has all that it had. `whole` are the pins that need no further walk.

@@ -24,6 +24,14 @@ impl Client {
         self.list(Ask::post("/backups")).await
     }
 
+    /// Makes a backup, also if another cluster has used the location last, or backups have vanished from it.
+    ///
+    /// # Errors
+    /// As [`create_backup`](Self::create_backup).
+    pub async fn take_over_backups(&self) -> Result<Values<BackupReport>, ClientError> {
+        self.list(Ask::post("/backups?take-over=true")).await
+    }
+
     /// Reads and checks all backups.
     ///
     /// # Errors
@@ -32,7 +40,7 @@ impl Client {
         self.list(Ask::post("/backups/verify")).await
     }
 
-    /// Removes the backups before the `keep` latest complete ones. `None`: as the peer is configured.
+    /// Removes the backups before the `keep` latest ones, unless they stay by their age. `None`: as the peer is configured.
     ///
     /// # Errors
     /// See [`ClientError`].

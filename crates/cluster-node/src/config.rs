@@ -126,7 +126,7 @@ impl Configuration {
             metrics: MetricsConfig::default(),
             tracing: TracingConfig::default(),
             webhooks: WebhooksConfig::default(),
-            backup: BackupConfig::default(),
+            backup: BackupConfig::for_new_peers(),
             datastore: FjallConfig::default(),
             bootstrap: Vec::new(),
             fills_space: false,

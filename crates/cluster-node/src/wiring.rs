@@ -176,7 +176,7 @@ pub(crate) async fn build(
     let adder: Arc<dyn Adder> =
         Arc::new(BlockAdder::new(base.rpc.clone(), Arc::clone(&connector), api_tasks.clone(), Arc::clone(&base.clock)));
     let backups = backups(configuration, folder, base, Arc::clone(&adder));
-    base.rpc.bind(cluster.components(backups.clone().map(|backups| backups as _)));
+    base.rpc.bind(cluster.components(Some(Arc::clone(&backups) as _)));
     // Other members can fetch these blocks from this peer: those of the pinset, and those of an embedded node.
     base.exchange.add(Arc::new(ReplicaBlocks(Arc::clone(&base.store))));
     blocks.into_iter().for_each(|blocks| base.exchange.add(blocks));
@@ -195,8 +195,7 @@ pub(crate) async fn build(
         Arc::clone(&cluster) as _,
         Arc::new(webhooks(configuration, base)),
     ];
-    let backups = backups.map(|backups| backups as Arc<dyn Component>);
-    let components = traces.into_iter().chain(network).chain(api_hosts).chain(rest).chain(backups).collect();
+    let components = traces.into_iter().chain(network).chain(api_hosts).chain(rest).chain([backups as _]).collect();
     Ok(Wired { components, apis, cluster, consensus })
 }
 
@@ -271,17 +270,17 @@ fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
     )
 }
 
-/// `None`: the peer has no backup location.
-fn backups(
-    configuration: &Configuration,
-    folder: &Folder,
-    base: &Base,
-    adder: Arc<dyn Adder>,
-) -> Option<Arc<BackupComponent>> {
-    let config = Some(configuration.backup.clone()).filter(|config| !config.location.is_empty())?;
-    let (store, clock) = (Arc::clone(&base.store), Arc::clone(&base.clock));
-    let parts = cluster_backup::Parts { rpc: base.rpc.clone(), adder, store, clock, scratch: folder.path().to_owned() };
-    Some(Arc::new(BackupComponent::new(config, parts)))
+fn backups(configuration: &Configuration, folder: &Folder, base: &Base, adder: Arc<dyn Adder>) -> Arc<BackupComponent> {
+    let parts = cluster_backup::Parts {
+        rpc: base.rpc.clone(),
+        adder,
+        store: Arc::clone(&base.store),
+        clock: Arc::clone(&base.clock),
+        settings: base.settings.clone(),
+        is_follower: configuration.cluster.follower_mode,
+        scratch: folder.path().to_owned(),
+    };
+    Arc::new(BackupComponent::new(configuration.backup.clone(), parts))
 }
 
 fn monitor(configuration: &Configuration, base: &Base) -> PubsubMonitor {

@@ -24,6 +24,18 @@ pub enum BackupOrder {
     Restore(Box<RestoreOrder>),
 }
 
+/// Further choices for a [`BackupOrder`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// A backup continues the location as it is, also if another cluster has used it last, or backups have vanished.
+    pub takes_over: bool,
+    /// A restore also adds the settings and the entries of the denylist that the cluster lacks.
+    pub adds_settings: bool,
+    /// A restore changes no pin, and only brings the content of those that have no copy.
+    pub only_lost: bool,
+}
+
 /// What to restore, and how. The default is everything in the latest backup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RestoreOrder {
@@ -49,7 +61,7 @@ pub struct RestoreOrder {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Backup {
-    /// Its name. IDs sort by time.
+    /// Its name. IDs sort by the clocks of their peers; lists are in the order in which the backups began.
     pub id: String,
     /// Whether it can be relied on.
     pub state: BackupState,
@@ -156,4 +168,37 @@ impl BackupTotals {
 pub struct BackupHealth {
     /// One sentence each, with what to do.
     pub problems: Vec<String>,
+}
+
+/// Whether a peer can make the next scheduled backup at a location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BackupOffer {
+    /// It works on that location now.
+    Busy,
+    /// It can.
+    Ready,
+    /// Its last attempt has failed a short time ago.
+    Failed,
+    /// It has no schedule for that location, or lacks what it needs for it.
+    #[default]
+    #[serde(other)]
+    Unable,
+}
+
+/// The pins without a copy whose content was found in the backups. It is the JSON of a record of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Restorable {
+    /// Their number.
+    pub pins: u64,
+    /// The first of them.
+    pub cids: Vec<Cid>,
+}
+
+impl Restorable {
+    /// The key of the record.
+    pub const KEY: &str = "backup/restorable";
 }

@@ -74,6 +74,7 @@ const GUARDED: &[(&str, &[&str])] = &[
     ("libp2p", &["cluster-transport", "cluster-net", "cluster-embedded"]),
     ("openraft", &["cluster-raft"]),
     ("object_store", &["cluster-backup"]),
+    ("age", &["cluster-backup"]),
     ("opentelemetry_sdk", &["cluster-otlp"]),
     ("opentelemetry-otlp", &["cluster-otlp"]),
 ];

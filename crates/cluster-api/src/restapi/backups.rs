@@ -1,7 +1,7 @@
-//! The routes below `/backups`. The location is that of the peer's configuration: a client cannot choose it.
+//! The routes below `/backups`. The location is that of the settings: a request cannot choose it.
 
 use super::answer::{self, Answer};
-use super::parameters::backup::{AT, CID, ID, KEEP, REPLICATION, USER, USERS};
+use super::parameters::backup::{AT, CID, ID, KEEP, LOST, REPLICATION, SETTINGS, TAKE_OVER, USER, USERS};
 use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use super::trash;
@@ -9,7 +9,7 @@ use crate::common::parameter::InvalidQuery;
 use cluster_component::component::Started;
 use cluster_component::rpc::{Backups, RpcError, Target};
 use cluster_types::Timestamp;
-use cluster_types::backup::{BackupOrder, BackupReport, RestoreOrder};
+use cluster_types::backup::{BackupOptions, BackupOrder, BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -22,8 +22,12 @@ pub(super) async fn begin(api: &RestApi, route: Route, request: &ApiRequest) -> 
         Route::BackupRestore | Route::RestoreJob => restore(request, api.clock.now().wall)?,
         _ => BackupOrder::List,
     };
+    let mut options = BackupOptions::default();
+    options.takes_over = order == BackupOrder::Create && TAKE_OVER.read(&request.query)?;
+    options.adds_settings = matches!(order, BackupOrder::Restore(_)) && SETTINGS.read(&request.query)?;
+    options.only_lost = matches!(order, BackupOrder::Restore(_)) && LOST.read(&request.query)?;
     let failure = |error: RpcError| answer::failure(&error);
-    let (job, mut reports) = api.rpc.call::<Backups::Run>(Target::Local, order).await.map_err(failure)?;
+    let (job, mut reports) = api.rpc.call::<Backups::Run>(Target::Local, (order, options)).await.map_err(failure)?;
     let first = reports.try_next().await.map_err(failure)?;
     Ok((job, stream::iter(first.map(Ok)).chain(reports).boxed()))
 }

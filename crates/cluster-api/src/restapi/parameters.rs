@@ -208,8 +208,12 @@ pub(super) mod backup {
 
     const DRY_RUN: Parameter<Other> = dry_run("Only report what would be done");
 
-    pub(crate) const KEEP: Parameter<Integer> =
-        integer("keep", 0, u32::MAX as u64, "How many complete backups stay. Default: `backup.keep`");
+    pub(crate) const KEEP: Parameter<Integer> = integer(
+        "keep",
+        0,
+        u32::MAX as u64,
+        "How many of the latest backups stay, in addition to those that stay by their age. Default: `backup.keep`",
+    );
     pub(crate) const ID: Parameter<Text> = text("backup", "The ID of the backup. Default: the latest");
     pub(crate) const AT: Parameter<Text> =
         text("at", "Use the latest backup until then: an age such as `48h`, a date, or an RFC 3339 time");
@@ -218,21 +222,29 @@ pub(super) mod backup {
     pub(crate) const REPLICATION: Parameter<Integer> =
         integer("replication", -1, i32::MAX as u64, "Replaces the replication factors. -1: every peer");
     pub(crate) const USERS: Parameter<Boolean> = flag("users", "Add missing users even if the cluster has users");
+    pub(crate) const SETTINGS: Parameter<Boolean> = flag("settings", "Add the missing settings and denylist entries");
+    pub(crate) const LOST: Parameter<Boolean> =
+        flag("lost", "Only bring the content of the pins that have no copy, from any backup");
+    pub(crate) const TAKE_OVER: Parameter<Boolean> = flag(
+        "take-over",
+        "Continue the location as it is, also if another cluster has used it last, or backups have vanished",
+    );
 
+    pub(crate) const CREATE: Group = &[&TAKE_OVER];
     pub(crate) const PRUNE: Group = &[&KEEP, &DRY_RUN];
-    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &DRY_RUN];
+    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST, &DRY_RUN];
 }
 
 /// Jobs without a client. They have no dry run, because nobody would read it.
 pub(super) mod job {
-    use super::backup::{AT, CID, ID, KEEP, REPLICATION, USER, USERS};
+    use super::backup::{AT, CID, ID, KEEP, LOST, REPLICATION, SETTINGS, USER, USERS};
     use super::*;
 
     pub(crate) const PIN: Parameter<Text> = text("cid", "Only this pin");
 
     pub(crate) const VERIFY: Group = &[&PIN];
     pub(crate) const PRUNE: Group = &[&KEEP];
-    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS];
+    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST];
 }
 
 /// The change feed.

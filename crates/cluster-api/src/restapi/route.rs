@@ -12,14 +12,14 @@ use http::Method;
 // decides between 404 and 405. A route that changes something refuses `dry-run`, unless its parameters include that.
 table::routes! {
     Backups: GET [Is("backups")] ADMIN,
-    BackupCreate: POST [Is("backups")] ADMIN,
+    BackupCreate: POST [Is("backups")] ADMIN takes [backup::CREATE],
     BackupVerify: POST [Is("backups"), Is("verify")] ADMIN,
     BackupPrune: POST [Is("backups"), Is("prune")] ADMIN only [backup::PRUNE],
     BackupRestore: POST [Is("backups"), Is("restore")] ADMIN only [backup::RESTORE, search::CONDITIONS],
     Jobs: GET [Is("jobs")] READ,
     JobCancel: DELETE [Is("jobs"), Any] ADMIN,
     VerifyJob: POST [Is("jobs"), Is("verify")] ADMIN only [job::VERIFY],
-    BackupJob: POST [Is("jobs"), Is("backup")] ADMIN,
+    BackupJob: POST [Is("jobs"), Is("backup")] ADMIN takes [backup::CREATE],
     BackupVerifyJob: POST [Is("jobs"), Is("backup_verify")] ADMIN,
     PruneJob: POST [Is("jobs"), Is("prune")] ADMIN only [job::PRUNE],
     RestoreJob: POST [Is("jobs"), Is("restore")] ADMIN only [job::RESTORE, search::CONDITIONS],

@@ -1,19 +1,26 @@
 //! Opens the configured folder or S3 bucket.
 
+mod credentials;
 pub(crate) mod profile;
 mod settings;
 mod web;
 
+use self::credentials::Renewed;
 use crate::bucket::Bucket;
 use crate::config::{BackupConfig, LOCATION_RULE, Location};
+use crate::encryption::Key;
 use crate::error::{Error, Result};
+use crate::link::Link;
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{ObjectStore, RetryConfig};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
+
+/// A file of `age-keygen` has about 200 bytes.
+const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Why the location cannot be opened, and what to do.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +38,12 @@ enum OpenError {
     InvalidEndpoint,
     #[error("the files of AWS have no profile {0:?} (add it, or change AWS_PROFILE)")]
     NoProfile(String),
+    #[error("the files of AWS have no section [services {0}], which their profile names (add it)")]
+    NoServices(String),
+    #[error(
+        "{0} is not a file of `age-keygen` with one key that begins with AGE-SECRET-KEY-1 (correct backup.key_file)"
+    )]
+    InvalidKey(String),
     #[error("cannot read {path}: {reason} (correct the file, or {variable})")]
     UnreadableFile { path: String, reason: String, variable: &'static str },
     /// `object_store` refuses the settings.
@@ -40,16 +53,39 @@ enum OpenError {
 
 /// Each job opens the location again, and so uses the current credentials. This reads files.
 pub(crate) fn open(config: &BackupConfig) -> Result<Bucket> {
-    let store = match config.parsed_location() {
-        Some(Location::Folder(path)) => folder(path),
-        Some(Location::S3 { bucket, prefix }) => s3(config, bucket, prefix),
-        None => Err(OpenError::InvalidLocation),
-    };
-    let store = store.map_err(|reason| Error::Invalid(format!("cannot open {}: {reason}", config.location)))?;
-    Ok(Bucket::new(store, &config.location))
+    try_open(config).map_err(|reason| Error::Invalid(format!("cannot open {}: {reason}", config.location)))
 }
 
-/// Fails if a folder in which this peer has made a backup has none now. It is probably an empty mount point.
+fn try_open(config: &BackupConfig) -> Result<Bucket, OpenError> {
+    let keeps_versions = Arc::default();
+    let (store, path) = match config.parsed_location().ok_or(OpenError::InvalidLocation)? {
+        Location::Folder(path) => (folder(path)?, Some(path.to_owned())),
+        Location::S3 { bucket, prefix } => (s3(config, bucket, prefix, &keeps_versions)?, None),
+    };
+    let mut bucket = Bucket::new(store, &config.location);
+    bucket.key = (!config.key_file.is_empty()).then(|| read_key(&config.key_file)).transpose()?;
+    bucket.link = Link::new(config.retry_for.get(), config.rate());
+    bucket.folder = path;
+    bucket.keeps_versions = keeps_versions;
+    Ok(bucket)
+}
+
+/// No error has anything of the file.
+fn read_key(path: &str) -> Result<Key, OpenError> {
+    let unreadable = |error: std::io::Error| OpenError::UnreadableFile {
+        path: path.into(),
+        reason: error.kind().to_string(),
+        variable: "backup.key_file",
+    };
+    let metadata = std::fs::metadata(path).map_err(unreadable)?;
+    if !metadata.is_file() || metadata.len() > KEY_FILE_BYTES_MAX {
+        return Err(OpenError::InvalidKey(path.into()));
+    }
+    let text = cluster_component::text::read_text_file(path).map_err(unreadable)?;
+    Key::parse(&text).ok_or_else(|| OpenError::InvalidKey(path.into()))
+}
+
+/// Fails if a folder in which the cluster has made a backup has none now. It is probably an empty mount point.
 pub(crate) fn check_is_mounted(config: &BackupConfig) -> Result<()> {
     match config.parsed_location() {
         Some(Location::Folder(path)) if !path.join("backups").is_dir() => Err(Error::Invalid(format!(
@@ -70,25 +106,36 @@ fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, OpenError> {
     Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
 }
 
-fn s3(config: &BackupConfig, bucket: &str, prefix: &str) -> Result<Arc<dyn ObjectStore>, OpenError> {
-    let text =
-        |(name, value): (std::ffi::OsString, std::ffi::OsString)| name.into_string().ok().zip(value.into_string().ok());
-    let settings = settings::collect(config, std::env::vars_os().filter_map(text).collect())?;
+fn s3(
+    config: &BackupConfig,
+    bucket: &str,
+    prefix: &str,
+    keeps_versions: &Arc<AtomicBool>,
+) -> Result<Arc<dyn ObjectStore>, OpenError> {
+    let mut values = settings::collect(config, settings::variables())?;
     let mut builder = AmazonS3Builder::new();
-    for (name, value) in settings {
+    if let Some(keys) = Renewed::of(config, &values) {
+        builder = builder.with_credentials(Arc::new(keys));
+    }
+    if values.get(settings::ADDRESSING).is_some_and(|style| style == "virtual") {
+        builder = builder.with_virtual_hosted_style_request(true);
+        // The library expects the bucket in an endpoint that is given.
+        values
+            .entry(settings::ENDPOINT.into())
+            .and_modify(|url| *url = url.replacen("://", &format!("://{bucket}."), 1));
+    }
+    for (name, value) in values {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);
         }
     }
-    // The library retries failed connections, timeouts, and the statuses 408, 429 and 5xx. A longer outage fails the
-    // job, whose next run continues it.
-    let backoff = BackoffConfig { init_backoff: Duration::from_millis(200), ..BackoffConfig::default() };
-    let retry = RetryConfig { backoff, max_retries: 10, retry_timeout: Duration::from_secs(30 * 60) };
+    // The bucket's link retries.
+    let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
     let builder = builder.with_bucket_name(bucket).with_allow_http(true).with_retry(retry);
     // Objects are removed one by one, which every server supports.
     let store = builder
         .with_disable_bulk_delete(true)
-        .with_http_connector(web::Connector)
+        .with_http_connector(web::Connector { keeps_versions: Arc::clone(keeps_versions) })
         .build()
         .map_err(|error| OpenError::Refused(error.to_string()))?;
     let prefix = object_store::path::Path::parse(prefix).map_err(|error| OpenError::Refused(error.to_string()))?;

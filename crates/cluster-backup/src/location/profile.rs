@@ -2,24 +2,30 @@
 
 use std::collections::BTreeMap;
 
-/// The keys of a section, in lower case. `None` if there is no such section. Nested keys are ignored.
+/// The keys of a section, in lower case. `None` if there is no such section. A nested key is below its parent, as in `s3.endpoint_url`.
 pub(crate) fn section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
     let mut keys = None;
     let mut is_inside = false;
-    let mut nested_beyond = None;
+    let mut parent: Option<(String, usize)> = None;
     for line in text.lines() {
         let indent = line.len() - line.trim_start().len();
         let line = line.trim();
         if let Some((title, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            (is_inside, nested_beyond) = (title.split_whitespace().eq(name.split_whitespace()), None);
+            is_inside = title.replace(['"', '\''], "").split_whitespace().eq(name.split_whitespace());
+            parent = None;
             keys = keys.or(is_inside.then(BTreeMap::new));
-        } else if let Some((key, value)) = line.split_once('=')
+        } else if let Some((key, value)) = line.split_once(['=', ':'])
             && let Some(keys) = keys.as_mut().filter(|_| is_inside && !line.starts_with(['#', ';']))
-            && nested_beyond.is_none_or(|outer| indent <= outer)
         {
-            let value = value.split_whitespace().next().unwrap_or_default();
-            nested_beyond = value.is_empty().then_some(indent);
-            keys.insert(key.trim().to_ascii_lowercase(), value.to_owned());
+            let key = key.trim().to_ascii_lowercase();
+            let value = value.split(" #").next().and_then(|it| it.split(" ;").next()).unwrap_or_default().trim();
+            match parent.as_ref().filter(|(_, outer)| indent > *outer) {
+                Some((parent, _)) => drop(keys.insert(format!("{parent}.{key}"), value.to_owned())),
+                None => {
+                    parent = value.is_empty().then(|| (key.clone(), indent));
+                    keys.insert(key, value.to_owned());
+                }
+            }
         }
     }
     keys
@@ -31,9 +37,10 @@ mod tests {
 
     #[test]
     fn only_the_keys_of_the_section_are_read() {
-        let text = "[default]\nregion=a\n[ profile  x ] # note\r\n#region = b\nRegion = c ; note\r\n\
-                    s3 =\n  region = d\nkey = e=\n[y]\nregion = f";
-        let expected = [("key", "e="), ("region", "c"), ("s3", "")].map(|(key, value)| (key.into(), value.into()));
+        let text = "[default]\nregion=a\n[ profile  \"x\" ] # note\r\n#region = b\nRegion = c ; note\r\n\
+                    s3 =\n  region = d\nkey: e= f\n[y]\nregion = f";
+        let expected = [("key", "e= f"), ("region", "c"), ("s3", ""), ("s3.region", "d")]
+            .map(|(key, value)| (key.into(), value.into()));
 
         assert_eq!(section(text, "profile x"), Some(expected.into()));
         assert_eq!(section(text, "x"), None);

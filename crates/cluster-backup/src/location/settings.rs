@@ -3,15 +3,22 @@
 
 use super::{OpenError, profile};
 use crate::config::{BackupConfig, is_endpoint};
+use cluster_transport::web_tls_trusting;
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 
 /// Values by the names of their variables.
-type Settings = BTreeMap<String, String>;
+pub(super) type Values = BTreeMap<String, String>;
 
-const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
-const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
-const ENDPOINT: &str = "AWS_ENDPOINT_URL_S3";
+pub(super) const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
+pub(super) const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
+pub(super) const TOKEN: &str = "AWS_SESSION_TOKEN";
+const AUTHORITIES: &str = "AWS_CA_BUNDLE";
+const CHECKSUMS: &str = "AWS_REQUEST_CHECKSUM_CALCULATION";
+pub(super) const ADDRESSING: &str = "AWS_S3_ADDRESSING_STYLE";
+pub(super) const ENDPOINT: &str = "AWS_ENDPOINT_URL_S3";
 
 /// The variables with which the library gets the credentials of a role. Without these or a key, it asks the metadata
 /// service of the machine.
@@ -21,13 +28,29 @@ const ROLES: [&[&str]; 3] = [
     &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 
-pub(super) fn collect(config: &BackupConfig, mut all: Settings) -> Result<Settings, OpenError> {
+/// Those of the process.
+pub(super) fn variables() -> Values {
+    std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
+}
+
+/// The TLS settings that trust only the certificates which the variables or the files of AWS name, if they do.
+pub(super) fn own_authorities() -> Option<ClientConfig> {
+    let variables = variables();
+    let path = variables.get(AUTHORITIES).cloned().or_else(|| read_profile(&variables).ok()?.remove("ca_bundle"));
+    read_authorities(&path?)
+}
+
+fn read_authorities(path: &str) -> Option<ClientConfig> {
+    web_tls_trusting(CertificateDer::pem_file_iter(path).ok()?.flatten().collect())
+}
+
+pub(super) fn collect(config: &BackupConfig, mut all: Values) -> Result<Values, OpenError> {
     all.retain(|_, value| !value.is_empty());
     let profile = read_profile(&all)?;
     all.retain(|name, _| name.starts_with("AWS_"));
     let has_role = ROLES.iter().any(|names| names.iter().all(|name| all.contains_key(*name)));
     if !all.contains_key(KEY_ID) && !all.contains_key(SECRET) {
-        for name in [KEY_ID, SECRET, "AWS_SESSION_TOKEN"] {
+        for name in [KEY_ID, SECRET, TOKEN] {
             all.remove(name);
             all.extend(profile.get(&name.to_ascii_lowercase()).map(|value| (name.to_owned(), value.clone())));
         }
@@ -39,6 +62,18 @@ pub(super) fn collect(config: &BackupConfig, mut all: Settings) -> Result<Settin
     }
     choose(&mut all, &config.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], profile.get("region"));
     choose(&mut all, &config.endpoint, &[ENDPOINT, "AWS_ENDPOINT_URL", "AWS_ENDPOINT"], profile.get("endpoint_url"));
+    choose(&mut all, "", &[ADDRESSING], profile.get("s3.addressing_style"));
+    choose(&mut all, "", &[CHECKSUMS], profile.get("request_checksum_calculation"));
+    // A bucket with Object Lock refuses an upload without a checksum. Some servers refuse one with it.
+    if all.remove(CHECKSUMS).is_none_or(|when| !when.eq_ignore_ascii_case("when_required")) {
+        all.entry("AWS_CHECKSUM_ALGORITHM".into()).or_insert_with(|| "sha256".into());
+    }
+    if let Some(path) =
+        all.get(AUTHORITIES).or(profile.get("ca_bundle")).filter(|path| read_authorities(path).is_none())
+    {
+        let reason = "it is missing, or has no certificate".into();
+        return Err(OpenError::UnreadableFile { path: path.clone(), reason, variable: AUTHORITIES });
+    }
     if all.get(ENDPOINT).is_some_and(|url| !is_endpoint(url)) {
         return Err(OpenError::InvalidEndpoint);
     }
@@ -46,13 +81,13 @@ pub(super) fn collect(config: &BackupConfig, mut all: Settings) -> Result<Settin
 }
 
 /// Sets the first of the variables to the value that counts, and removes the others.
-fn choose(all: &mut Settings, configured: &str, variables: &[&str], of_profile: Option<&String>) {
+fn choose(all: &mut Values, configured: &str, variables: &[&str], of_profile: Option<&String>) {
     let given: Vec<String> = variables.iter().filter_map(|name| all.remove(*name)).collect();
     let mut values = [configured.to_owned()].into_iter().chain(given).chain(of_profile.cloned());
     all.extend(values.find(|value| !value.is_empty()).map(|value| (variables[0].to_owned(), value)));
 }
 
-fn read_profile(variables: &Settings) -> Result<Settings, OpenError> {
+fn read_profile(variables: &Values) -> Result<Values, OpenError> {
     let name = variables.get("AWS_PROFILE").map_or("default", String::as_str);
     let config = read_file(variables, "AWS_CONFIG_FILE", "config")?;
     let credentials = read_file(variables, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?;
@@ -61,24 +96,34 @@ fn read_profile(variables: &Settings) -> Result<Settings, OpenError> {
     if found.is_empty() && name != "default" {
         return Err(OpenError::NoProfile(name.to_owned()));
     }
-    Ok(found.into_iter().flatten().filter(|(_, value)| !value.is_empty()).collect())
+    let mut profile = Values::from_iter(found.into_iter().flatten().filter(|(_, value)| !value.is_empty()));
+    let mut endpoint = profile.get("s3.endpoint_url").cloned();
+    if let Some(name) = profile.get("services") {
+        let services = profile::section(&config, &format!("services {name}"));
+        endpoint = services.ok_or_else(|| OpenError::NoServices(name.clone()))?.remove("s3.endpoint_url").or(endpoint);
+    }
+    profile.extend(endpoint.filter(|url| !url.is_empty()).map(|url| ("endpoint_url".into(), url)));
+    Ok(profile)
 }
 
-/// A file at its default place is optional, also if the peer has no access to that place.
-fn read_file(variables: &Settings, variable: &'static str, default: &str) -> Result<String, OpenError> {
+/// A file at its default place is optional, also if the peer has no access to that place. One that is there can name the endpoint.
+fn read_file(variables: &Values, variable: &'static str, default: &str) -> Result<String, OpenError> {
     let at_home = || variables.get("HOME").map(|home| format!("{home}/.aws/{default}"));
     let Some(path) = variables.get(variable).cloned().or_else(at_home) else { return Ok(String::new()) };
-    cluster_component::text::read_text_file(&path).or_else(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::PermissionDenied if !variables.contains_key(variable) => Ok(String::new()),
-        _ => Err(OpenError::UnreadableFile { path, reason: error.to_string(), variable }),
-    })
+    if !variables.contains_key(variable) && !std::path::Path::new(&path).exists() {
+        return Ok(String::new());
+    }
+    let text = cluster_component::text::read_text_file(&path);
+    text.map_err(|error| OpenError::UnreadableFile { path, reason: error.to_string(), variable })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn settings(pairs: &[(&str, &str)]) -> Settings {
+    const CHECKED: (&str, &str) = ("AWS_CHECKSUM_ALGORITHM", "sha256");
+
+    fn settings(pairs: &[(&str, &str)]) -> Values {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
@@ -100,10 +145,26 @@ mod tests {
             ("AWS_REGION", "d"),
             (ENDPOINT, "http://e"),
             files[1],
+            CHECKED,
         ];
         assert_eq!(collect(&BackupConfig::default(), settings(&files)), Ok(settings(&of_files)));
-        let mixed = [(KEY_ID, "f"), (SECRET, "g"), ("AWS_REGION", "h"), (ENDPOINT, "http://j"), files[1]];
+        let mixed = [(KEY_ID, "f"), (SECRET, "g"), ("AWS_REGION", "h"), (ENDPOINT, "http://j"), files[1], CHECKED];
         assert_eq!(collect(&configured, settings(&[&files[..], &variables].concat())), Ok(settings(&mixed)));
+    }
+
+    #[test]
+    fn the_endpoint_for_s3_comes_before_that_of_the_profile() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let variables = [("AWS_CONFIG_FILE", file.path().to_str().unwrap()), (KEY_ID, "a"), (SECRET, "b")];
+        let endpoint = |services: &str| {
+            let text = format!("[default]\nendpoint_url = http://all\nservices = own\n{services}");
+            std::fs::write(&file, text).unwrap();
+            collect(&BackupConfig::default(), settings(&variables)).map(|values| values[ENDPOINT].clone())
+        };
+
+        assert_eq!(endpoint("[services own]\ns3 =\n  endpoint_url = http://s3"), Ok("http://s3".into()));
+        assert_eq!(endpoint("[services own]\nsts =\n  endpoint_url = http://sts"), Ok("http://all".into()));
+        assert_eq!(endpoint(""), Err(OpenError::NoServices("own".into())));
     }
 
     #[test]

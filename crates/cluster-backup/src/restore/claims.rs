@@ -1,6 +1,7 @@
 //! Decides which pin of a restore downloads a block that several pins need: the first. The others wait for that one, and
-//! then read the block from the peers.
+//! then read the block from the peers. So does a large pin for the blocks that an interrupted restore has stored.
 
+use super::reader::WINDOW_BYTES;
 use crate::catalog::{self, Catalog};
 use crate::error::Result;
 use crate::job::Job;
@@ -27,6 +28,10 @@ pub(super) struct Claims {
 pub(crate) struct Claim<'a> {
     claims: &'a Claims,
     id: Value,
+    /// The size of all its blocks.
+    pub(super) bytes: u64,
+    /// Whether a peer has its first block, and so can have any.
+    has_begun: bool,
 }
 
 impl Claims {
@@ -45,11 +50,14 @@ impl Claims {
         *made += 1;
         let mut id = Value::default();
         id[..size_of::<u64>()].copy_from_slice(&made.to_be_bytes());
-        let claim = Claim { claims: self, id };
+        let mut claim = Claim { claims: self, id, bytes: 0, has_begun: false };
+        let mut root = None;
         let mut awaited = BTreeSet::new();
         let mut walk = Walk::new(catalog, pin);
         while let Some(block) = walk.next_placed().await? {
             let key = catalog::key(&block.entry.cid);
+            claim.bytes += u64::from(block.entry.length);
+            root.get_or_insert(block.entry.cid);
             let mut first = self.first.borrow_mut();
             if !first.insert(&key, id)? {
                 awaited.extend(first.get(&key)?.filter(|other| self.open.borrow().contains(other)));
@@ -58,6 +66,10 @@ impl Claims {
         self.open.send_if_modified(|open| open.insert(id));
         drop(made);
         let _it_has_the_sender = self.open.subscribe().wait_for(|open| open.is_disjoint(&awaited)).await.map(drop);
+        // For a small pin, the question would cost as much as the download.
+        if let Some(root) = root.filter(|_| claim.bytes > WINDOW_BYTES) {
+            claim.has_begun = !self.members.stored(&[root]).await?.blocks.is_empty();
+        }
         Ok(claim)
     }
 }
@@ -68,11 +80,11 @@ impl Claim<'_> {
         Ok(self.claims.first.borrow().get(&catalog::key(cid))? != Some(self.id))
     }
 
-    /// Those of these blocks that an earlier pin has brought to a peer, and that are whole there.
+    /// Those of these blocks that an earlier pin or restore has brought to a peer, and that are whole there.
     pub(super) async fn stored(&self, cids: impl Iterator<Item = Cid>) -> Result<Vec<Block>> {
         let mut shared = Vec::new();
         for cid in cids {
-            shared.extend(self.is_shared(&cid)?.then_some(cid));
+            shared.extend((self.has_begun || self.is_shared(&cid)?).then_some(cid));
         }
         if shared.is_empty() {
             return Ok(Vec::new());

@@ -2,45 +2,83 @@
 //! So it can be repeated, and then continues where it was interrupted. It never writes to the location.
 //!
 //! This file chooses the backup and the requests. `pins` restores them through the peer's adder, with blocks from
-//! `reader`, which downloads each once (`claims`); `users` restores the records.
+//! `reader`, which downloads each once (`claims`); `records` restores users and settings. `lost`
+//! brings only content.
 
 mod claims;
+pub(crate) mod lost;
 mod pins;
 pub(crate) mod reader;
-mod users;
+mod records;
 
 use self::claims::Claims;
 use self::pins::Restorer;
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
+use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, PINS, Stored};
+use crate::manifest::{self, MANIFEST, PINS, Stored};
 use crate::verify;
 use cluster_component::component::Adder;
 use cluster_component::rpc::Rpc;
-use cluster_types::backup::{BackupReport, RestoreOrder};
+use cluster_types::backup::{BackupOptions, BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
-use cluster_types::{Owner, Pin, PinType, Requests, StateEntry};
+use cluster_types::{Owner, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 
 /// Each of them has up to three windows of blocks in memory. They share the syncs of the pinset.
 const PINS_AT_ONCE: usize = 8;
 
-pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &RestoreOrder) -> Result<()> {
-    let backup = choose(manifest::list(&job.bucket).await?, order)?;
-    let files = files_to_read(job, &backup, order).await?;
+pub(crate) async fn run(
+    job: &Job,
+    history: &History<impl Memory>,
+    (rpc, adder): (&Rpc, &dyn Adder),
+    order: &RestoreOrder,
+    options: BackupOptions,
+) -> Result<()> {
+    let survey = history.survey(&job.bucket).await?;
+    let (backup, later) = choose(&survey.backups, order)?;
+    let files = files_to_read(job, backup, order).await?;
     job.accept();
     job.expect_more(if is_search(order) { order.cids.len() as u64 } else { backup.summary().pins });
     job.report(BackupReport::Backup(backup.summary())).await;
-    job.unless_damaged(backup.check_manifest()).await?;
-    let catalog = Catalog::load(job, Purpose::Reading).await?;
+    job.unless_damaged(backup.check_is_finished()).await?;
+    if order.backup.is_none() && order.at.is_none() {
+        for Stored { id, .. } in later.iter().filter(|backup| !backup.files(PINS).is_empty()) {
+            job.note(format!("the later backup {id} has no manifest: `--backup {id}` restores what it has")).await;
+        }
+        for id in survey.vanished_after(backup) {
+            job.object_damaged(manifest::path(id, MANIFEST), "is missing, so an earlier backup is restored").await;
+        }
+    }
+    let is_remembered = !is_search(order) && !order.is_dry_run;
+    if is_remembered {
+        history.set_restore(Some(job.started_at)).await?;
+    }
+    // Users come first, so that no pin is open to everybody in between.
+    records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
+    restore_pins(job, (rpc, adder), backup, files, order).await?;
+    if is_remembered {
+        history.set_restore(None).await?;
+    }
+    Ok(())
+}
+
+async fn restore_pins(
+    job: &Job,
+    (rpc, adder): (&Rpc, &dyn Adder),
+    backup: &Stored,
+    files: Vec<&str>,
+    order: &RestoreOrder,
+) -> Result<()> {
+    let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
     let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, is_dry_run: order.is_dry_run };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
     for file in files {
-        let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?.unwrap_or_default();
+        let entries = backup.salvage(job, file).await?;
         let chosen = entries.into_iter().filter_map(|entry| matching(entry, order)).inspect(|requests| {
             unmatched.retain(|cid| requests.cid() != Some(*cid));
             has_match = true;
@@ -57,14 +95,10 @@ pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &Restore
             .await?;
     }
     if is_search(order) && !has_match {
-        return Err(no_match(&backup));
+        return Err(no_match(backup));
     }
     for cid in unmatched {
         job.pin_failed(&Pin::new(cid, Default::default()), "no such pin in this backup matches".into()).await;
-    }
-    // Users come last, because with the first of them the APIs need a login.
-    if order.adds_users || !is_search(order) {
-        users::restore(job, rpc, &backup, order).await?;
     }
     Ok(())
 }
@@ -77,13 +111,13 @@ fn is_search(order: &RestoreOrder) -> bool {
 /// the reason: the restore must report that first.
 async fn files_to_read<'a>(job: &Job, backup: &'a Stored, order: &RestoreOrder) -> Result<Vec<&'a str>> {
     let mut files = Vec::from_iter(backup.files(PINS));
-    if !is_search(order) || backup.check_manifest().is_err() {
+    if !is_search(order) || backup.check_is_finished().is_err() {
         return Ok(files);
     }
     for at in 0..files.len() {
         let can_match = match backup.read(&job.bucket, files[at]).await {
             Ok(entries) => entries.into_iter().any(|entry| matching(entry, order).is_some()),
-            Err(Error::Damaged { .. }) => true,
+            Err(Error::Damaged { .. } | Error::Unreadable { .. }) => true,
             Err(error) => return Err(error),
         };
         if can_match {
@@ -98,13 +132,14 @@ fn no_match(backup: &Stored) -> Error {
     Error::Invalid(format!("no pin in the backup {} matches ({advice})", backup.id))
 }
 
-fn choose(all: Vec<Stored>, order: &RestoreOrder) -> Result<Stored> {
+/// Also returns the later ones. A backup that has lost its manifest must be asked for, unless the cluster remembers it.
+fn choose<'a>(all: &'a [Stored], order: &RestoreOrder) -> Result<(&'a Stored, &'a [Stored])> {
     let is_wanted = |backup: &Stored| {
-        backup.manifest.is_some()
+        (backup.manifest.is_some() || order.backup.is_some() && !backup.files(PINS).is_empty())
             && order.backup.as_ref().is_none_or(|id| *id == backup.id)
             && order.at.is_none_or(|at| backup.summary().started_at <= at)
     };
-    all.into_iter().rfind(is_wanted).ok_or_else(|| {
+    all.iter().rposition(is_wanted).map(|at| (&all[at], &all[at + 1..])).ok_or_else(|| {
         let id = order.backup.as_ref().map(|id| format!(" {id:?}")).unwrap_or_default();
         let time = order.at.map(|at| format!(" from {} or earlier", at.trunc_secs())).unwrap_or_default();
         Error::Invalid(format!("there is no finished backup{id}{time} (see `ipfs-cluster-ctl backup ls`)"))
@@ -128,8 +163,13 @@ fn matching(entry: StateEntry, order: &RestoreOrder) -> Option<Requests> {
     requests.cid().map(|_| requests)
 }
 
-/// Drops expired requests, and gives the others the copies of the order.
+/// Drops expired requests, and gives the others the copies of the order. A pin that is asked for by its CID or its name loses
+/// a passed expiry instead, as one from the trash does.
 fn adjusted(job: &Job, mut requests: Requests, order: &RestoreOrder) -> Option<Requests> {
+    let is_named = !order.cids.is_empty() || order.query.name.is_some();
+    if is_named && requests.by_owner.values().all(|pin| pin.is_expired(job.started_at)) {
+        requests.by_owner.values_mut().for_each(|pin| pin.options.expire_at = Timestamp::ZERO);
+    }
     requests.by_owner.retain(|_, pin| !pin.is_expired(job.started_at));
     if let Some(copies) = order.replication {
         for pin in requests.by_owner.values_mut() {

@@ -51,6 +51,25 @@ impl Restorer<'_> {
             None if is_awaited => self.restore_awaited(&pin, saved).await,
             None => self.restore_requests(saved).await,
         };
+        self.report(pin, outcome).await
+    }
+
+    /// Sends the content of a pin of the cluster to its holders, unless one has it. The result is as for a restore.
+    pub(super) async fn refill(&self, pin: Pin) -> Result<()> {
+        let outcome = async {
+            match self.holders(&Requests::shared(pin.clone()), &pin).await? {
+                (_, true) => Ok(Outcome::Unchanged),
+                (holders, false) if holders.is_empty() => {
+                    Err(failure("none of its holders answers (start them, or remove those that are lost)".into()))
+                }
+                (holders, false) => self.store(&pin, holders, Vec::new(), true).await,
+            }
+        };
+        let outcome = outcome.await;
+        self.report(pin, outcome).await
+    }
+
+    async fn report(&self, pin: Pin, outcome: Result<Outcome>) -> Result<()> {
         match outcome {
             Ok(Outcome::Unchanged) => self.job.count(|totals| totals.pins_unchanged += 1),
             Ok(Outcome::Restored) => {
@@ -166,7 +185,12 @@ impl Restorer<'_> {
         Ok(outcome)
     }
 
-    /// Without `holders`, the adder allocates peers.
+    async fn allocate(&self, pin: &Pin, bytes: u64) -> Result<Vec<PeerId>> {
+        let peers = self.rpc.call::<Cluster::AllocateBytes>(Target::Local, (pin.clone(), bytes)).await;
+        peers.map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))
+    }
+
+    /// Without `holders`, peers are allocated.
     async fn store(
         &self,
         pin: &Pin,
@@ -175,9 +199,9 @@ impl Restorer<'_> {
         existed: bool,
     ) -> Result<Outcome> {
         let claim = self.claims.claim(self.catalog, pin).await?;
-        let ingest = self.adder.ingest(preferring_former_holders(pin.clone()), holders).await;
-        let mut ingest = ingest
-            .map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))?;
+        let placed = preferring_former_holders(pin.clone());
+        let holders = if holders.is_empty() { self.allocate(&placed, claim.bytes).await? } else { holders };
+        let mut ingest = self.adder.ingest(placed, holders).await?;
         let mut reader = Reader::new(self.job, self.catalog, pin).with_claim(&claim);
         if self.is_dry_run {
             reader.skip_all().await?;

@@ -1,11 +1,10 @@
 //! Reads the blocks of a pin from the packs, and checks their hashes. Blocks that are next to each other in a pack are
-//! read with one request.
+//! read with one request. If a block is damaged, its other copies are tried.
 
 use super::claims::Claim;
 use crate::catalog::{Catalog, Placed};
 use crate::error::Result;
 use crate::job::Job;
-use crate::pack;
 use crate::walk::Walk;
 use cluster_types::{Block, Pin};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -13,7 +12,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 /// A window of blocks, which are read together, ends at this size or at this count.
-const WINDOW_BYTES: u64 = 4 << 20;
+pub(super) const WINDOW_BYTES: u64 = 4 << 20;
 const WINDOW_BLOCKS: usize = 512;
 
 /// A request also covers unneeded bytes between two blocks, up to this many.
@@ -96,23 +95,30 @@ impl<'a> Reader<'a> {
         };
         let stored: HashSet<_> = blocks.iter().map(|block| block.cid).collect();
         window.retain(|block| !stored.contains(&block.entry.cid));
-        let request = async |run: Run| {
-            let name = pack::path(&catalog.packs()[run.pack as usize].name);
-            job.bucket.get_range(&name, run.range.clone()).await.map(|bytes| (run, name, bytes))
-        };
+        let request =
+            async |run: Run| catalog.read_range(job, run.pack, run.range.clone()).await.map(|bytes| (run, bytes));
+        let mut failed = Vec::new();
+        let mut read = Vec::new();
         let mut answers = stream::iter(runs(window)).map(request).buffered(REQUESTS_AT_ONCE);
-        while let Some((run, name, bytes)) = answers.try_next().await? {
-            let problem = if bytes.is_some() { "is damaged" } else { "is missing" };
-            for Placed { entry, .. } in run.blocks {
-                if let Some(data) = bytes.as_ref().and_then(|bytes| entry.checked_data(bytes, run.range.start)) {
-                    job.count(|totals| totals.bytes += data.len() as u64);
-                    blocks.push(Block::verified(entry.cid, data));
-                } else {
-                    self.walk.lacks(entry.cid, &format!("{problem} in {name}"));
-                    job.object_damaged(name.clone(), problem).await;
+        while let Some((run, bytes)) = answers.try_next().await? {
+            for Placed { entry, pack } in run.blocks {
+                match bytes.as_ref().and_then(|bytes| entry.checked_data(bytes, run.range.start)) {
+                    Some(data) => read.push(Block::verified(entry.cid, data)),
+                    None => {
+                        failed.push((entry.cid, pack, if bytes.is_some() { "is damaged" } else { "cannot be read" }))
+                    }
                 }
             }
         }
+        for (cid, pack, problem) in failed {
+            job.object_damaged(catalog.path_of(pack), problem).await;
+            match catalog.read_other_copy(job, cid, pack).await? {
+                Some(data) => read.push(Block::verified(cid, data)),
+                None => self.walk.lacks(cid, &format!("{problem} in {}", catalog.path_of(pack))),
+            }
+        }
+        job.count(|totals| totals.bytes += read.iter().map(|block| block.data.len() as u64).sum::<u64>());
+        blocks.extend(read);
         Ok(blocks)
     }
 }
@@ -127,8 +133,7 @@ fn runs(mut blocks: Vec<Placed>) -> Vec<Run> {
                 run.range.end = run.range.end.max(end);
                 run.blocks.push(block);
             }
-            // A range must not be empty, and a block can be. Its CID is before it.
-            None => runs.push(Run { pack: block.pack, range: start.saturating_sub(1)..end, blocks: vec![block] }),
+            None => runs.push(Run { pack: block.pack, range: block.entry.range_to_request(), blocks: vec![block] }),
         }
     }
     runs

@@ -2,7 +2,7 @@
 
 use super::world::{AWAITED, World, block, pin};
 use crate::manifest::{self, MANIFEST, STARTED};
-use crate::{index, pack};
+use crate::{index, pack, verify};
 use cluster_types::backup::BackupState::{Complete, Damaged, Incomplete};
 
 async fn backed_up() -> World {
@@ -11,10 +11,12 @@ async fn backed_up() -> World {
     world
 }
 
-async fn change(world: &World, name: &str, how: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = world.bucket(0).get(name).await.unwrap().unwrap().to_vec();
-    how(&mut bytes);
-    world.bucket(0).put(name, bytes).await.unwrap();
+/// Two backups at the same time have stored each block twice.
+async fn with_twins() -> World {
+    let world = World::with(&[1, 2, 3]);
+    let (one, other) = futures::join!(world.create(10), world.create(10));
+    one.and(other).unwrap();
+    world
 }
 
 #[tokio::test(start_paused = true)]
@@ -23,7 +25,7 @@ async fn verify_names_a_pack_whichever_byte_has_changed() {
     let name = whole.names(pack::FOLDER).await.remove(0);
     for at in (0..whole.bucket(0).get(&name).await.unwrap().unwrap().len()).step_by(3) {
         let world = whole.fork();
-        change(&world, &name, |bytes| bytes[at] ^= 1).await;
+        world.change(&name, |bytes| bytes[at] ^= 1).await;
         assert_eq!(world.verify().await.0, [name.as_str()], "byte {at}");
     }
 }
@@ -35,8 +37,8 @@ async fn the_next_backup_replaces_the_blocks_of_a_damaged_or_missing_pack() {
     for fault in ["changed", "cut", "removed"] {
         let world = whole.fork();
         match fault {
-            "changed" => change(&world, &name, |bytes| *bytes.last_mut().unwrap() ^= 1).await,
-            "cut" => change(&world, &name, |bytes| bytes.truncate(bytes.len() - 1)).await,
+            "changed" => world.change(&name, |bytes| *bytes.last_mut().unwrap() ^= 1).await,
+            "cut" => world.change(&name, |bytes| bytes.truncate(bytes.len() - 1)).await,
             _ => world.bucket(0).delete(&name).await.unwrap(),
         }
         assert!(world.try_read_back().await.is_err(), "{fault}");
@@ -53,7 +55,7 @@ async fn the_next_backup_replaces_the_blocks_of_a_damaged_or_missing_pack() {
 async fn a_damaged_index_loses_nothing_and_is_rebuilt() {
     let world = backed_up().await;
     let name = world.names(index::FOLDER).await.remove(0);
-    change(&world, &name, |bytes| bytes[50] ^= 1).await;
+    world.change(&name, |bytes| bytes[50] ^= 1).await;
 
     assert_eq!((world.read_back().await, world.verify().await), (1, (vec![name], vec![Complete])));
     assert_eq!(world.create(1).await.unwrap().uploaded_bytes, 0);
@@ -66,11 +68,11 @@ async fn a_prune_removes_nothing_if_a_backup_that_stays_is_damaged() {
     whole.set(&[5, 6]);
     let id = whole.create(1).await.unwrap().id;
     let objects = [whole.names("backups").await, whole.names(pack::FOLDER).await].concat();
-    for name in
-        objects.iter().filter(|name| name.contains(&id) && !name.ends_with(STARTED) && !name.contains("records"))
-    {
+    for name in objects.iter().filter(|name| {
+        name.contains(&id) && !name.ends_with(STARTED) && !name.contains("records") && !name.contains("sequence")
+    }) {
         let world = whole.fork();
-        change(&world, name, |bytes| if name.ends_with(".car") { bytes.truncate(70) } else { bytes[0] ^= 1 }).await;
+        world.change(name, |bytes| if name.ends_with(".car") { bytes.truncate(70) } else { bytes[0] ^= 1 }).await;
 
         assert!(world.prune(1).await.is_err(), "{name}");
         assert_eq!([world.names("backups").await, world.names(pack::FOLDER).await].concat(), objects);
@@ -82,10 +84,10 @@ async fn a_prune_removes_nothing_if_a_backup_that_stays_is_damaged() {
 async fn a_location_with_a_newer_format_is_not_changed() {
     let world = World::with(&[1]);
     let id = world.create(1).await.unwrap().id;
-    world.bucket(0).put(&manifest::path(&id, MANIFEST), r#"{"version": 2}"#).await.unwrap();
+    world.bucket(0).put(&manifest::path(&id, MANIFEST), r#"{"version": 3}"#).await.unwrap();
 
     for error in [world.prune(1).await.unwrap_err(), world.create(1).await.unwrap_err()] {
-        assert!(error.to_string().contains("has format 2"), "{error}");
+        assert!(error.to_string().contains("has format 3"), "{error}");
     }
 }
 
@@ -100,4 +102,120 @@ async fn a_backup_is_incomplete_if_a_pin_without_content_replaces_a_version_that
 
         assert_eq!(world.create(1).await.unwrap().state, state, "{old}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manifest_is_damaged_whichever_value_has_changed() {
+    for whole in [World::with(&[1]), World::with(&[1]).encrypted()] {
+        let name = manifest::path(&whole.create(1).await.unwrap().id, MANIFEST);
+        let text = whole.bucket(0).get(&name).await.unwrap().unwrap();
+        for at in (0..text.len()).filter(|at| text[*at].is_ascii_digit()) {
+            let world = whole.fork();
+            world.change(&name, |bytes| bytes[at] ^= 1).await;
+
+            assert_eq!(world.verify().await, (vec![name.clone()], vec![Damaged]), "byte {at}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_or_unreadable_copy_is_replaced_by_its_twin() {
+    let whole = with_twins().await;
+    for name in whole.names(pack::FOLDER).await {
+        for is_unreadable in [false, true] {
+            let world = whole.fork();
+            match is_unreadable {
+                true => drop(world.faults.unreadable.lock().insert(name.clone())),
+                false => world.change(&name, |bytes| *bytes.last_mut().unwrap() ^= 1).await,
+            }
+            assert_eq!(world.try_read_back().await, Ok(2), "{name}");
+
+            for _ in 0..2 {
+                world.prune(1).await.unwrap();
+                assert_eq!(world.try_read_back().await, Ok(1), "{name}");
+            }
+            assert_eq!(world.verify().await, (vec![], vec![Complete]), "{name}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_removes_nothing_while_a_manifest_is_unreadable() {
+    let world = backed_up().await;
+    let first = world.finished().await.remove(0);
+    world.create(1).await.unwrap();
+    world.faults.unreadable.lock().insert(manifest::path(&first, MANIFEST));
+
+    assert!(world.prune(1).await.unwrap_err().to_string().contains("cannot be read"));
+    assert_eq!(world.finished().await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_location_can_be_pruned() {
+    let world = World::with(&Vec::from_iter(1..=20));
+    world.create(1).await.unwrap();
+    world.set(&[2, 7, 11, 16]);
+    world.create(1).await.unwrap();
+    let before = world.stored_bytes().await;
+    world.faults.fill(&world.bucket(0)).await;
+    world.set(&[2, 7, 11, 16, 30]);
+    world.create(1).await.unwrap_err();
+
+    world.prune(1).await.unwrap();
+
+    assert!(world.stored_bytes().await < before / 2);
+    world.create(1).await.unwrap();
+    assert_eq!(world.read_back().await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_of_parts_find_any_damage_within_one_round_and_a_backup_heals_it() {
+    let whole = World::with(&Vec::from_iter(1..=9)).encrypted();
+    whole.create(1).await.unwrap();
+    let names = whole.names(pack::FOLDER).await;
+    assert!(names.len() > 3);
+    for (at, name) in names.iter().enumerate() {
+        let world = whole.fork();
+        world.change(name, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+        let check = async || {
+            verify::run(&world.job(0).0, &world.history(), Some(0.0)).await.unwrap();
+            world.problems().await.len()
+        };
+        for _ in 0..at {
+            assert_eq!(check().await, 0, "{name}");
+        }
+
+        assert_eq!([check().await, check().await], [1, 1], "{name}");
+
+        world.create(1).await.unwrap();
+        assert_eq!((check().await, world.read_back().await), (0, 2), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_encrypted_location_shows_no_cid_and_needs_its_key() {
+    let world = World::with(&[1, 2]).encrypted();
+    world.create(1).await.unwrap();
+    let plain = backed_up().await;
+
+    for name in
+        [world.names("backups").await, world.names(pack::FOLDER).await, world.names(index::FOLDER).await].concat()
+    {
+        let stored = world.bucket(0).get(&name).await.unwrap().unwrap();
+        for secret in [pin(1).cid.to_bytes(), pin(1).cid.to_string().into(), block(1, 0).1.to_vec()] {
+            assert!(!stored.windows(secret.len()).any(|window| window == secret), "{name}");
+        }
+    }
+    let mut keyless = world.twin();
+    keyless.key = None;
+    for (other, advice) in [
+        (keyless, "set backup.key_file"),
+        (world.twin().encrypted(), "another key"),
+        (plain.encrypted(), "not encrypted"),
+    ] {
+        for error in [other.take_over().await.unwrap_err(), other.prune(1).await.unwrap_err()] {
+            assert!(error.to_string().contains(advice), "{error}");
+        }
+    }
+    assert_eq!(world.read_back().await, 1);
 }

@@ -2,6 +2,9 @@
 //! request, and can overlap in many ways.
 
 mod damage;
+mod faulty;
+mod history;
+mod model;
 mod orders;
 mod overlaps;
 mod world;

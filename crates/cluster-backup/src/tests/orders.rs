@@ -37,7 +37,7 @@ async fn restore(world: &World, order: RestoreOrder) -> (Result<()>, Vec<BackupR
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     let adder =
         BlockAdder::new(rpc.clone(), Arc::new(FakeConnector::default()), tasks, Arc::new(TokioClock::default()));
-    run(world, async |job| restore::run(job, &rpc, &adder, &order).await).await
+    run(world, async |job| restore::run(job, &world.history(), (&rpc, &adder), &order, Default::default()).await).await
 }
 
 fn of_cid(cid: Cid) -> RestoreOrder {
@@ -51,7 +51,7 @@ fn kind(ended: Result<()>) -> RpcErrorKind {
 #[tokio::test(start_paused = true)]
 async fn a_mistake_of_the_user_is_refused_before_any_report() {
     let world = World::with(&[1, 2, 3]);
-    let (ended, reports) = run(&world, verify::run).await;
+    let (ended, reports) = run(&world, async |job| verify::run(job, &world.history(), None).await).await;
     assert_eq!((kind(ended), reports), (RpcErrorKind::Invalid, vec![]));
     world.create(1).await.unwrap();
 
@@ -109,4 +109,19 @@ async fn a_long_check_of_the_order_reports_progress_within_a_minute() {
     timeout(Duration::from_secs(59), job.report_progress(&TokioClock::default())).await.unwrap_err();
 
     assert!(matches!(reports.try_recv(), Ok(Ok(BackupReport::Progress(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_line_costs_only_its_pin() {
+    let world = World::with(&[1, 2]);
+    world.create(1).await.unwrap();
+    let file = world.names("backups").await.into_iter().find(|name| name.contains(PINS)).unwrap();
+    world.change(&file, |bytes| bytes[0] ^= 1).await;
+
+    let (_, reports) = restore(&world, of_cid(pin(2).cid)).await;
+
+    let is_tried =
+        |report: &BackupReport| matches!(report, BackupReport::Pin { error, .. } if !error.contains("no such pin"));
+    assert!(reports.iter().any(is_tried), "{reports:?}");
+    assert!(reports.iter().any(|report| matches!(report, BackupReport::Object { name, .. } if *name == file)));
 }

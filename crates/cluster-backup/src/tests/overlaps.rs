@@ -31,7 +31,7 @@ async fn an_interrupted_backup_harms_none_and_is_continued() {
     let mut least = u64::MAX;
     for millis in (5..).step_by(10) {
         let world = before.fork();
-        if timeout(Duration::from_millis(millis), world.create(10)).await.is_ok() {
+        if timeout(Duration::from_millis(millis), world.create(10)).await.is_ok() || world.finished().await.len() == 2 {
             break;
         }
         assert_eq!(world.read_back().await, 1, "after {millis} ms");
@@ -62,13 +62,12 @@ async fn an_interrupted_prune_harms_no_backup_and_the_next_one_completes_it() {
         assert!(world.read_back().await >= 1, "after {millis} ms");
         assert_eq!(world.verify().await.0, Vec::<String>::new(), "after {millis} ms");
 
-        world.now.set(world.now.get() + 2 * 24 * 3600);
         world.prune(1).await.unwrap();
         assert_eq!(world.read_back().await, 1, "after {millis} ms");
         assert!(world.stored_bytes().await < before.stored_bytes().await, "after {millis} ms");
         assert_eq!(world.names("backups").await, pruned.names("backups").await, "after {millis} ms");
     }
-    let steps = [Step::None, Step::CopiedBlocks, Step::RemovedBackup, Step::RetiredPacks, Step::RemovedPacks];
+    let steps = [Step::None, Step::RemovedBackup, Step::RetiredPacks, Step::RemovedPacks, Step::CopiedBlocks];
     assert_eq!(interrupted_after, steps.into());
 }
 
@@ -76,23 +75,23 @@ async fn an_interrupted_prune_harms_no_backup_and_the_next_one_completes_it() {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     None,
-    CopiedBlocks,
     RemovedBackup,
     RetiredPacks,
     RemovedPacks,
+    CopiedBlocks,
 }
 
 /// The last step of a prune that has changed a [`prunable`] location.
 async fn last_step(world: &World, old_packs: &[String]) -> Step {
     let packs = world.names(pack::FOLDER).await;
-    if old_packs.iter().any(|name| !packs.contains(name)) {
+    if packs.iter().any(|name| !old_packs.contains(name)) {
+        Step::CopiedBlocks
+    } else if packs != old_packs {
         Step::RemovedPacks
     } else if !world.names("retired").await.is_empty() {
         Step::RetiredPacks
     } else if world.read_back().await == 1 {
         Step::RemovedBackup
-    } else if packs != old_packs {
-        Step::CopiedBlocks
     } else {
         Step::None
     }

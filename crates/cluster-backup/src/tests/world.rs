@@ -1,25 +1,28 @@
 //! A pinset with its blocks, and a location.
 
+use super::faulty::{Faults, Faulty};
 use crate::bucket::Bucket;
 use crate::catalog::{Catalog, Purpose};
+use crate::encryption::Key;
 use crate::error::Result;
+use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::manifest::{self, PINS};
 use crate::restore::reader::Reader;
+use crate::retention::Retention;
 use crate::source::{Found, Source};
 use crate::{create, pack, prune, verify};
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::rpc::RpcError;
-use cluster_types::account::Records;
+use cluster_types::account::{RecordEdits, Records};
 use cluster_types::backup::{Backup, BackupReport, BackupState};
-use cluster_types::{Cid, Pin, StateEntry, Timestamp};
+use cluster_types::{Cid, PeerId, Pin, StateEntry, Timestamp};
 use futures::{StreamExt, stream};
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::mpsc;
@@ -29,6 +32,10 @@ pub(super) const AWAITED: [u8; 2] = [254, 255];
 
 pub(super) struct World {
     store: Arc<InMemory>,
+    pub(super) faults: Arc<Faults>,
+    pub(super) key: Option<Key>,
+    /// Those about backups.
+    pub(super) records: RefCell<Records>,
     pub(super) pins: RefCell<Vec<Pin>>,
     pub(super) blocks: RefCell<HashMap<Cid, Bytes>>,
     /// The number of blocks that were asked for.
@@ -43,7 +50,7 @@ pub(super) fn block(file: u8, number: u8) -> (Cid, Bytes) {
 }
 
 /// The root comes first. All files share a block.
-fn blocks_of(file: u8) -> Vec<(Cid, Bytes)> {
+pub(super) fn blocks_of(file: u8) -> Vec<(Cid, Bytes)> {
     let leaves = [block(file, 0), block(file, 1), block(0, 0)];
     let root = dag::shard::node(&leaves.each_ref().map(|(cid, _)| **cid));
     [(Cid(root.cid), root.data)].into_iter().chain(leaves).collect()
@@ -55,8 +62,16 @@ pub(super) fn pin(file: u8) -> Pin {
 
 impl World {
     pub(super) fn with(files: &[u8]) -> Self {
-        let (store, pins, blocks, reads) = Default::default();
-        let world = Self { store, pins, blocks, reads, now: Cell::new(UNIX_EPOCH.elapsed().unwrap().as_secs() as i64) };
+        let world = Self {
+            store: Arc::default(),
+            faults: Arc::default(),
+            key: None,
+            records: RefCell::default(),
+            pins: RefCell::default(),
+            blocks: RefCell::default(),
+            reads: Cell::default(),
+            now: Cell::new(UNIX_EPOCH.elapsed().unwrap().as_secs() as i64),
+        };
         world.set(files);
         world
     }
@@ -66,10 +81,45 @@ impl World {
         self.blocks.borrow_mut().extend(files.iter().flat_map(|file| blocks_of(*file)));
     }
 
+    pub(super) fn encrypted(self) -> Self {
+        Self { key: Some(Key::generate()), ..self }
+    }
+
+    /// A copy of the cluster, with a copy of the location.
     pub(super) fn fork(&self) -> Self {
-        let pins = self.pins.clone();
-        let blocks = self.blocks.clone();
-        Self { store: Arc::new(self.store.fork()), pins, blocks, reads: Cell::new(0), now: self.now.clone() }
+        Self { store: Arc::new(self.store.fork()), faults: Arc::default(), ..self.twin() }
+    }
+
+    /// A copy of the cluster, with the same location.
+    pub(super) fn twin(&self) -> Self {
+        Self {
+            store: Arc::clone(&self.store),
+            faults: Arc::clone(&self.faults),
+            key: self.key.clone(),
+            records: self.records.clone(),
+            pins: self.pins.clone(),
+            blocks: self.blocks.clone(),
+            reads: Cell::new(0),
+            now: self.now.clone(),
+        }
+    }
+
+    /// Another cluster with the same location.
+    pub(super) fn stranger(&self) -> Self {
+        Self { records: RefCell::default(), ..self.twin() }
+    }
+
+    pub(super) fn history(&self) -> History<&Self> {
+        History { memory: self, me: PeerId::random(), place: "place".into(), inherited: None }
+    }
+
+    /// What `health` says.
+    pub(super) async fn problems(&self) -> Vec<String> {
+        crate::status::problems(
+            &self.history().read().await.unwrap(),
+            Some("place"),
+            Timestamp::from_unix(self.now.get(), 0),
+        )
     }
 
     /// Each request takes this long.
@@ -82,22 +132,48 @@ impl World {
             wait_put_per_call: wait,
             ..ThrottleConfig::default()
         };
-        Bucket::new(Arc::new(ThrottledStore::new(Arc::clone(&self.store), config)), "memory")
+        let store = Faulty { inner: Arc::clone(&self.store), faults: Arc::clone(&self.faults) };
+        let mut bucket = Bucket::new(Arc::new(ThrottledStore::new(store, config)), "memory");
+        bucket.key.clone_from(&self.key);
+        bucket
     }
 
     pub(super) fn job(&self, millis: u64) -> (Job, mpsc::Receiver<Result<BackupReport, RpcError>>) {
-        let (tx, rx) = mpsc::channel(1_000);
+        let (tx, rx) = mpsc::channel(100_000);
         self.now.set(self.now.get() + 1);
         (Job::new(self.bucket(millis), std::env::temp_dir(), Timestamp::from_unix(self.now.get(), 0), tx), rx)
     }
 
     pub(super) async fn create(&self, millis: u64) -> Result<Backup> {
-        create::run(&self.job(millis).0, self).await
+        create::run(&self.job(millis).0, &self.history(), self, false).await
+    }
+
+    pub(super) async fn take_over(&self) -> Result<Backup> {
+        create::run(&self.job(0).0, &self.history(), self, true).await
     }
 
     /// Keeps one complete backup.
     pub(super) async fn prune(&self, millis: u64) -> Result<()> {
-        prune::run(&self.job(millis).0, NonZeroU32::MIN, false).await
+        self.prune_by(millis, Retention { last: 1, ..Retention::default() }, false).await
+    }
+
+    pub(super) async fn prune_by(&self, millis: u64, retention: Retention, is_scheduled: bool) -> Result<()> {
+        prune::run(&self.job(millis).0, &self.history(), prune::Order { retention, is_scheduled, is_dry_run: false })
+            .await
+    }
+
+    /// The IDs of the finished backups, the oldest first.
+    pub(super) async fn finished(&self) -> Vec<String> {
+        let all = manifest::list(&self.bucket(0)).await.unwrap();
+        all.into_iter().filter(|backup| backup.manifest.is_some()).map(|backup| backup.id).collect()
+    }
+
+    /// Changes the stored bytes of an object.
+    pub(super) async fn change(&self, name: &str, how: impl FnOnce(&mut Vec<u8>)) {
+        let bucket = Bucket::new(Arc::clone(&self.store) as _, "memory");
+        let mut bytes = bucket.get(name).await.unwrap().unwrap().to_vec();
+        how(&mut bytes);
+        bucket.put(name, bytes).await.unwrap();
     }
 
     /// The damaged objects, and the state of each backup.
@@ -105,7 +181,7 @@ impl World {
         let (job, mut reports) = self.job(0);
         let mut objects = Vec::new();
         let mut states = Vec::new();
-        verify::run(&job).await.unwrap();
+        verify::run(&job, &self.history(), None).await.unwrap();
         while let Ok(report) = reports.try_recv() {
             match report.unwrap() {
                 BackupReport::Object { name, .. } => objects.push(name),
@@ -119,7 +195,7 @@ impl World {
     /// Reads all finished backups as a restore does, and compares the bytes. Returns their number, or what is lacking.
     pub(super) async fn try_read_back(&self) -> Result<usize, String> {
         let job = self.job(0).0;
-        let catalog = Catalog::load(&job, Purpose::Reading).await.unwrap();
+        let catalog = Catalog::load(&job, Purpose::Restore).await.unwrap();
         let mut backups = manifest::list(&job.bucket).await.unwrap();
         backups.retain(|backup| backup.manifest.is_some());
         for backup in &backups {
@@ -153,12 +229,27 @@ impl World {
     }
 }
 
+impl Memory for &World {
+    async fn read(&self) -> Result<Records> {
+        Ok(self.records.borrow().clone())
+    }
+
+    async fn write(&self, edits: RecordEdits) -> Result<()> {
+        let mut records = self.records.borrow_mut();
+        for (key, value) in edits {
+            records.remove(&key);
+            records.extend(value.map(|value| (key, value)));
+        }
+        Ok(())
+    }
+}
+
 impl Source for World {
     fn export(&self) -> PageStream<StateEntry, RpcError> {
         stream::iter([Ok(self.pins.borrow().iter().cloned().map(StateEntry::Pin).collect())]).boxed()
     }
 
-    async fn records(&self) -> Result<Records> {
+    async fn records(&self, _: bool) -> Result<Records> {
         Ok([("users".to_owned(), vec![1])].into())
     }
 

@@ -2,17 +2,25 @@
 
 use super::{Component, Started};
 use crate::errors::ClusterError;
-use cluster_types::backup::{BackupHealth, BackupOrder, BackupReport};
+use async_trait::async_trait;
+use cluster_types::backup::{BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport};
 use std::sync::Arc;
 
-/// Works on the backup location of this peer.
+/// Works on the backup location.
+#[async_trait]
 pub trait Backups: Component {
     /// Begins to carry out an order. A list is not shown among the jobs.
     ///
     /// # Errors
     /// When the order is invalid, or other work is running.
-    fn run(self: Arc<Self>, order: BackupOrder) -> Result<Started<BackupReport>, ClusterError>;
+    fn run(self: Arc<Self>, order: BackupOrder, options: BackupOptions) -> Result<Started<BackupReport>, ClusterError>;
 
-    /// Whether a backup is late, has failed, or is damaged.
-    fn health(&self) -> BackupHealth;
+    /// Whether a backup is late, has failed, or is damaged. Members that know of the same problem use the same words.
+    ///
+    /// # Errors
+    /// When the records of the cluster cannot be read.
+    async fn health(&self) -> Result<BackupHealth, ClusterError>;
+
+    /// Whether this peer can make the next scheduled backup at the location that has this key in the records.
+    async fn offer(&self, place: &str) -> BackupOffer;
 }

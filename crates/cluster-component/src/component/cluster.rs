@@ -89,6 +89,16 @@ pub trait Copies: Send + Sync + 'static {
     /// Chooses the peers that are to store the blocks of an add with these options.
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError>;
 
+    /// The pins of which no peer that answers has a copy. This reads the whole pinset. By default it fails.
+    fn pins_without_copy(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
+        Box::pin(futures::stream::iter([Err(ClusterError::Invalid("this peer cannot list lost pins".into()))]))
+    }
+
+    /// As [`block_allocate`](Self::block_allocate), for content of a known size. Peers that have room for it come first. By default the size is ignored.
+    async fn allocate_bytes(&self, pin: Pin, _bytes: u64) -> Result<Vec<PeerId>, ClusterError> {
+        self.block_allocate(pin).await
+    }
+
     /// The size of the content of each pin, if the cluster has recorded it. With `asks_holders`, these say it for the pins
     /// that have no record yet. By default none is known.
     async fn sizes(&self, pins: Vec<Pin>, _asks_holders: bool) -> Result<Vec<Option<u64>>, ClusterError> {

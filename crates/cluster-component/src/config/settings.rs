@@ -129,6 +129,26 @@ impl Settings {
         self.keys.lock().iter().map(|(path, key)| key.listed(path, &records)).collect()
     }
 
+    /// Whether the key with this path is a setting of the cluster, so that the peer's own value does not count.
+    #[must_use]
+    pub fn is_set(&self, path: &str) -> bool {
+        let records = Arc::clone(&self.records.borrow());
+        self.keys.lock().get(path).is_some_and(|key| matches!(key.section.recorded(key.group, &records), Some(Ok(_))))
+    }
+
+    /// Whether the record of a setting is known to have no secret. That of a later version can have one.
+    #[must_use]
+    pub fn is_public(&self, record: &str) -> bool {
+        let is_its = |Key { group, section, .. }: &Key| {
+            section.record_key(group) == record && !group.iter().any(|name| section.secrets.contains(name))
+        };
+        let denied = Denylist::of(&[(record.to_owned(), Vec::new())].into());
+        // A URL can have a login or a token.
+        !denied.rules.is_empty()
+            || denied.subscriptions.iter().any(|url| !url.contains(['@', '?']))
+            || self.keys.lock().values().any(is_its)
+    }
+
     /// Those that a component of this peer follows.
     #[must_use]
     pub fn used(&self) -> UsedValues {

@@ -53,7 +53,7 @@ pub struct Components {
     pub connector: Arc<dyn component::IpfsConnector>,
     /// The metrics of all peers.
     pub monitor: Arc<dyn component::PeerMonitor>,
-    /// The backups, if this peer has a location for them.
+    /// The backups, if this peer has that component.
     pub backups: Option<Arc<dyn component::Backups>>,
 }
 
@@ -65,12 +65,11 @@ impl Components {
     /// The backups.
     ///
     /// # Errors
-    /// When this peer has no location for them.
+    /// When this peer lacks that component.
     pub fn backups(&self) -> Result<Arc<dyn component::Backups>, ClusterError> {
-        let advice = "set maintenance.backup.location or CLUSTER_BACKUP_LOCATION and restart it, or use another peer";
         self.backups
             .clone()
-            .ok_or_else(|| ClusterError::Invalid(format!("this peer has no backup location ({advice})")))
+            .ok_or_else(|| ClusterError::Invalid("this peer makes no backups (use another peer)".into()))
     }
 
     /// Checks whether a peer can call this method.

@@ -26,7 +26,7 @@ use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::admission::Standing;
-use cluster_types::backup::{BackupHealth, BackupOrder, BackupReport};
+use cluster_types::backup::{BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport};
 use cluster_types::copies::PinVersion;
 use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
@@ -372,6 +372,10 @@ rpc_table! {
         Closed stream Changes (FeedRequest) -> UserEvent = for pins |_c, request| pins.changes(request);
         /// Chooses the peers that are to store the blocks of an add.
         Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.copies.block_allocate(pin);
+        /// The same for content of this many bytes, which peers with room for it get first.
+        Closed unary AllocateBytes ((PinOf, u64)) -> Vec<PeerId> = |c, (pin, bytes)| c.copies.allocate_bytes(pin, bytes);
+        /// The pins of which no peer that answers has a copy.
+        Closed stream PinsWithoutCopy (()) -> PinOf = |c, ()| Arc::clone(&c.copies).pins_without_copy();
         /// The status of one pin at all peers.
         Closed unary Status (CidOf) -> GlobalPinInfo = for pins |_c, cid| pins.status(&cid);
         /// The status of one pin at all peers, the reasons, and what to do.
@@ -464,9 +468,11 @@ rpc_table! {
     /// Backups. The reference has none.
     Backups {
         /// Begins to list, make, verify, prune or restore backups.
-        Closed unary Run (BackupOrder) -> Started<BackupReport> = |c, order| async move { c.backups()?.run(order) };
-        /// What is wrong with the backups of this peer.
-        Trusted unary Health (()) -> BackupHealth = |c, ()| value(c.backups.as_ref().map(|all| all.health()).unwrap_or_default());
+        Closed unary Run ((BackupOrder, BackupOptions)) -> Started<BackupReport> = |c, (order, options)| async move { c.backups()?.run(order, options) };
+        /// What this peer knows to be wrong with the backups.
+        Trusted unary Health (()) -> BackupHealth = |c, ()| async move { match &c.backups { Some(all) => all.health().await, None => Ok(BackupHealth::default()) } };
+        /// Whether this peer can make the next scheduled backup at a location.
+        Trusted unary Offer (String) -> BackupOffer = |c, place| async move { Ok::<_, ClusterError>(c.backups()?.offer(&place).await) };
     }
     /// The pin tracker.
     PinTracker {

@@ -98,6 +98,7 @@ fn method_policies_match_the_reference() {
         "Accounts.RemovedTerms",
         "Accounts.RemovedRequests",
         "Backups.Health",
+        "Backups.Offer",
         "IPFSConnector.StoredBlocks",
         "IPFSConnector.Links",
         "Cluster.RequestDigests",

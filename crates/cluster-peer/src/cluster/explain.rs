@@ -46,6 +46,8 @@ impl MainCluster {
         blocking(|| {
             Ok(if known::has_never_arrived(&*self.state, pin, copies)? {
                 " No peer is known to have had all of the content."
+            } else if known::restorable(&*self.state)?.cids.contains(&pin.cid) {
+                " The backups have the content: run `ipfs-cluster-ctl backup restore --lost`."
             } else if pin.kind != PinType::Meta && known::size(&*self.state, pin)?.is_some() {
                 " A peer has had all of the content before."
             } else {

@@ -240,7 +240,16 @@ impl Members for MainCluster {
 #[async_trait]
 impl Copies for MainCluster {
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
-        self.allocate_blocks(pin).await
+        self.allocate_blocks(pin, None).await
+    }
+
+    fn pins_without_copy(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
+        let pages = async move { MainCluster::pins_without_copy(&self).await };
+        Box::pin(futures::TryFutureExt::try_flatten_stream(pages))
+    }
+
+    async fn allocate_bytes(&self, pin: Pin, bytes: u64) -> Result<Vec<PeerId>, ClusterError> {
+        self.allocate_blocks(pin, Some(bytes)).await
     }
 
     async fn sizes(&self, pins: Vec<Pin>, asks_holders: bool) -> Result<Vec<Option<u64>>, ClusterError> {

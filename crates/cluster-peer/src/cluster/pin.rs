@@ -217,7 +217,7 @@ impl MainCluster {
 
     /// Returns the peers that should store the blocks of an add. For a pin that every peer holds, these are all members
     /// that are present.
-    pub(super) async fn allocate_blocks(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
+    pub(super) async fn allocate_blocks(&self, pin: Pin, bytes: Option<u64>) -> Result<Vec<PeerId>, ClusterError> {
         self.pin_log.check_writable()?;
         let now = self.parts.clock.now().wall;
         let mut pin = pinset::prepare(pin, None, self.policy.get().default_factors(), now).map_err(invalid)?;
@@ -229,6 +229,12 @@ impl MainCluster {
         // The CID is not known yet, but it decides between peers that are equally good. So each add gets another one.
         let digest = now.unix_nanos().to_be_bytes();
         pin.cid = Cid::from_bytes(&[&[1, 0x55, 0, 8], &digest[..]].concat()).unwrap_or(pin.cid);
+        // A peer without room for all of it can have most of its blocks already.
+        if let Some(bytes) = bytes
+            && let Ok(peers) = self.planner.allocate_bytes(&self.choice().await?, &pin, &[], bytes)
+        {
+            return Ok(peers);
+        }
         self.allocate(&pin, None).await
     }
 

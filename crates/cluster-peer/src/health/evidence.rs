@@ -8,10 +8,12 @@ use cluster_component::rpc::{Backups, Cluster, IPFSConnector, PinTracker, RpcErr
 use cluster_component::tasks::SharedBlocking;
 use cluster_component::worker::Workers;
 use cluster_core::allocate::facts::Facts;
+use cluster_types::backup::BackupHealth;
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::store::{Batch, Table};
 use cluster_types::{Condition, PeerId, RepoStat, ScrubProgress};
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,11 +89,21 @@ impl Health {
             facts.up().copied().filter(|peer| !self.rpc.is_silent(peer) && self.matters(peer).unwrap_or(true)),
         );
         let others = up.iter().copied().filter(|peer| *peer != me);
-        let (of_peers, of_stores) = futures::join!(
+        let (of_peers, of_stores, of_backups) = futures::join!(
             join_all([me].into_iter().chain(others).map(|peer| self.of_peer(peer))),
-            join_all(up.iter().map(|peer| self.of_stores(*peer)))
+            join_all(up.iter().map(|peer| self.of_stores(*peer))),
+            join_all(up.iter().map(|peer| self.of_backups(*peer)))
         );
-        of_peers.into_iter().chain(of_stores).flatten().collect()
+        let mut seen = BTreeSet::new();
+        let of_backups = of_backups.into_iter().flatten().filter(|problem| seen.insert(problem.text.clone()));
+        of_peers.into_iter().chain(of_stores).flatten().chain(of_backups).collect()
+    }
+
+    /// Backups belong to the cluster, so several members can report the same.
+    async fn of_backups(&self, peer: PeerId) -> Vec<Problem> {
+        let problem = |text: String| Problem::new(ProblemKind::Backups, format!("{text:.PROBLEM_CHARS_MAX$}"));
+        let judge = |backups: BackupHealth| backups.problems.into_iter().take(PROBLEMS_MAX).map(problem).collect();
+        self.ask(peer, "backups", self.rpc.call::<Backups::Health>(Target::Peer(peer), ()), judge).await
     }
 
     /// One of these peers that can have lost copies which its statuses still count.
@@ -131,12 +143,9 @@ impl Health {
             self.ask(peer, "disks", self.rpc.call::<IPFSConnector::Warnings>(at, ()), |warnings| {
                 reported(ProblemKind::DaemonWarning, warnings)
             }),
-            self.ask(peer, "backups", self.rpc.call::<Backups::Health>(at, ()), |backups| {
-                reported(ProblemKind::Backups, backups.problems)
-            }),
         );
         let damage = self.census.has_reported_damage(&peer).then(|| REPORTED_DAMAGE.to_owned());
-        [<[_; 4]>::from(answers).concat(), reported(ProblemKind::DaemonWarning, Vec::from_iter(damage))].concat()
+        [<[_; 3]>::from(answers).concat(), reported(ProblemKind::DaemonWarning, Vec::from_iter(damage))].concat()
     }
 
     /// Judges the answer of a peer about a `subject`.

@@ -4,6 +4,7 @@ use super::Health;
 use super::copies::Copies;
 use crate::cluster::REMOVED;
 use crate::former;
+use crate::usage::known;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
@@ -122,6 +123,7 @@ impl Health {
             }
             false => "no copy at any present peer: start the peers that have the content, add it again, or unpin it",
         };
+        let restorable = blocking(|| known::restorable(&*self.state))?.pins;
         let without_copy = below.without_copy + copies.awaited + copies.never_arrived;
         let counts = [
             (ProblemKind::NoCopy, below.without_copy, no_copy),
@@ -144,9 +146,17 @@ impl Health {
                 "several copies at one site, while another has fewer: run `ipfs-cluster-ctl peers rebalance`",
             ),
         ];
-        let counted = counts.into_iter().filter(|(_, pins, _)| *pins > 0).map(|(kind, pins, text)| match pins {
-            1 => Problem::new(kind, format!("1 pin has {text}")),
-            _ => Problem::new(kind, format!("{pins} pins have {text}")).of_pins(pins),
+        let counted = counts.into_iter().filter(|(_, pins, _)| *pins > 0).map(|(kind, pins, text)| {
+            let advice = match (kind, restorable.min(pins)) {
+                (ProblemKind::NoCopy | ProblemKind::NoCopyYet, found @ 1..) => {
+                    format!(". The backups have the content of {found}: run `ipfs-cluster-ctl backup restore --lost`")
+                }
+                _ => String::new(),
+            };
+            match pins {
+                1 => Problem::new(kind, format!("1 pin has {text}{advice}")),
+                _ => Problem::new(kind, format!("{pins} pins have {text}{advice}")).of_pins(pins),
+            }
         });
         let partial = "not all queued pins were examined, because they are very many, or a peer is slow or cannot list them: ask again later";
         Ok(counted.chain(copies.is_partial.then(|| Problem::new(ProblemKind::NoEvidence, partial))).collect())

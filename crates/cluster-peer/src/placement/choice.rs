@@ -55,6 +55,17 @@ impl Planner {
     pub(crate) fn allocate(&self, choice: &Choice, pin: &Pin, stored: &[PeerId]) -> Result<Vec<PeerId>, ClusterError> {
         // Former holders of a CID that is not pinned can still have its blocks, and need no room.
         let bytes = if stored.is_empty() { 0 } else { self.size_of(pin)? };
+        self.allocate_bytes(choice, pin, stored, bytes)
+    }
+
+    /// The same, if each new holder needs room for this many bytes.
+    pub(crate) fn allocate_bytes(
+        &self,
+        choice: &Choice,
+        pin: &Pin,
+        stored: &[PeerId],
+        bytes: u64,
+    ) -> Result<Vec<PeerId>, ClusterError> {
         let mut assigned = self.assigned.lock();
         assigned.follow(choice);
         self.allocate_in(&mut assigned.room, choice, pin, stored, bytes)

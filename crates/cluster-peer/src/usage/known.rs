@@ -4,6 +4,7 @@ use cluster_component::component::StateRead;
 use cluster_component::errors::StateError;
 use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::Pin;
+use cluster_types::backup::Restorable;
 use cluster_types::copies::PeerCopy;
 
 /// The record for the content of a pin.
@@ -30,4 +31,9 @@ pub(crate) fn was_complete(state: &dyn StateRead, pin: &Pin) -> Result<bool, Sta
 pub(crate) fn is_assumed(state: &dyn StateRead, pin: &Pin, since: Option<&[u8]>) -> Result<bool, StateError> {
     Ok(complete::is_assumed(pin, since)
         && complete::awaited_key(pin).map_or(Ok(None), |key| state.record(&key))?.is_none())
+}
+
+/// What the backups had of the pins without a copy, when they were last searched.
+pub(crate) fn restorable(state: &dyn StateRead) -> Result<Restorable, StateError> {
+    Ok(state.record(Restorable::KEY)?.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or_default())
 }

@@ -5,7 +5,7 @@ use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
 use crate::account::{Fact, Size};
 use crate::admission::Standing;
-use crate::backup::BackupHealth;
+use crate::backup::{BackupHealth, BackupOffer};
 use crate::copies::PinVersion;
 use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, LinksRequest, ScrubProgress, StoredLinks};
@@ -165,6 +165,7 @@ macro_rules! as_json {
 as_json! {
     Announcement, "announcement";
     BackupHealth, "state of backups";
+    BackupOffer, "offer to make a backup";
     ConfirmRequest, "confirmation request";
     Confirmation, "confirmation";
     CopyCheck, "check of a copy";

@@ -6,7 +6,11 @@ use cluster_types::Cid;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Backup {
     /// Back up the pinset, the users and all content. Exit code 3: some content is lacking
-    Create,
+    Create {
+        /// Continue the location as it is, also if another cluster has used it last, or backups have vanished
+        #[arg(long)]
+        take_over: bool,
+    },
     /// List the backups, the oldest first
     Ls,
     /// Read and hash all backups. Exit code 3: something is damaged, or the latest backup is incomplete
@@ -15,7 +19,7 @@ pub(crate) enum Backup {
     Restore(Box<BackupRestore>),
     /// Remove old backups, and the content that only they need
     Prune {
-        /// Keep this many complete backups, and all later ones [default: backup.keep of the peer]
+        /// Keep this many of the latest backups, and those that stay by their age [default: backup.keep]
         #[arg(long, value_name = "N")]
         keep: Option<u32>,
         /// Only show what would be removed
@@ -59,6 +63,12 @@ pub(crate) struct BackupRestore {
     /// Add missing users even if the cluster has users, or only some pins are restored
     #[arg(long)]
     pub(crate) users: bool,
+    /// Add the settings and the denylist entries that the cluster lacks
+    #[arg(long)]
+    pub(crate) settings: bool,
+    /// Change no pin, and only bring the content of the pins that have no copy, from any backup
+    #[arg(long)]
+    pub(crate) lost: bool,
     /// Only show what would be restored
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -15,7 +15,8 @@ const NOT_WHOLE: u8 = 3;
 pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failure> {
     let client = &context.client;
     let mut reports = match &command {
-        Backup::Create => client.create_backup().await?,
+        Backup::Create { take_over: false } => client.create_backup().await?,
+        Backup::Create { take_over: true } => client.take_over_backups().await?,
         Backup::Ls => client.backups().await?,
         Backup::Verify => client.verify_backups().await?,
         Backup::Restore(args) => client.restore_backup(&parameters(args)?).await?,
@@ -55,7 +56,9 @@ pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failur
 
 pub(super) async fn detach(context: &Context, command: Backup) -> Result<(), Failure> {
     let (kind, pairs) = match command {
-        Backup::Create => (JobKind::Backup, Vec::new()),
+        Backup::Create { take_over } => {
+            (JobKind::Backup, Vec::from_iter(take_over.then(|| ("take-over".into(), "true".into()))))
+        }
         Backup::Verify => (JobKind::BackupVerify, Vec::new()),
         Backup::Restore(args) if !args.dry_run => (JobKind::Restore, parameters(&args)?),
         Backup::Prune { keep, dry_run: false } => {
@@ -77,6 +80,9 @@ fn parameters(args: &BackupRestore) -> Result<Vec<(String, String)>, Failure> {
         ("user", &args.user),
         ("replication", &args.replication.map(|copies| copies.to_string())),
         ("users", &Some(args.users.to_string())),
+        // Earlier versions refuse these two.
+        ("lost", &args.lost.then(|| "true".into())),
+        ("settings", &args.settings.then(|| "true".into())),
         ("dry-run", &Some(args.dry_run.to_string())),
     ];
     let mut pairs: Vec<_> =
@@ -131,13 +137,14 @@ fn summary(command: &Backup, totals: &BackupTotals) -> Option<String> {
     let dry = |is_dry_run: bool| if is_dry_run { "Dry run: nothing was changed. " } else { "" };
     Some(match command {
         Backup::Ls => return None,
-        Backup::Create => format!("Uploaded {bytes}. Pins: {pins} saved, {pins_failed} lacking content."),
+        Backup::Create { .. } => format!("Uploaded {bytes}. Pins: {pins} saved, {pins_failed} lacking content."),
         Backup::Verify => format!(
             "Read {bytes}. Objects: {objects_damaged} damaged or missing. Pins: {pins} whole, {pins_failed} damaged."
         ),
-        Backup::Prune { dry_run, .. } => {
-            format!("{}Removed {removed} of CAR files, after copying {bytes} from them.", dry(*dry_run))
+        Backup::Prune { dry_run: true, .. } => {
+            format!("{}A prune would remove {removed} of CAR files, after copying {bytes} from them.", dry(true))
         }
+        Backup::Prune { .. } => format!("Removed {removed} of CAR files, after copying {bytes} from them."),
         Backup::Restore(args) => format!(
             "{}Read {bytes}. Pins: {pins} restored, {pins_unchanged} unchanged, {pins_expired} expired, {pins_failed} failed. \
              Users: {users} restored.",

@@ -226,7 +226,7 @@ mod tests {
         let mut published = Configuration::new();
         (published.backup.location, published.backup.interval) = ("/home/user".into(), GoDuration::from_secs(1));
 
-        assert_eq!(taken(&published, None).backup, Configuration::new().backup);
+        assert_eq!(taken(&published, None).backup, Default::default());
     }
 
     /// Otherwise the publisher could overwrite any file with the peerstore, or make the follower serve metrics.

@@ -41,7 +41,7 @@ enum Answer {
 fn row(route: Route) -> Row {
     use Answer::{Array, File, Lines, Nothing, One, Page};
     let (summary, answer) = match route {
-        Route::Backups => ("List the backups at this peer's location, the oldest first", Lines("BackupReport")),
+        Route::Backups => ("List the backups, the oldest first", Lines("BackupReport")),
         Route::BackupCreate => ("Back up the pinset, the users and all content", Lines("BackupReport")),
         Route::BackupVerify => ("Read and hash all backups", Lines("BackupReport")),
         Route::BackupPrune => ("Remove old backups", Lines("BackupReport")),

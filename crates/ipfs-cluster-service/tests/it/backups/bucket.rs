@@ -85,7 +85,8 @@ fn proc_a_lost_cluster_returns_from_a_bucket_with_its_content_owners_and_users()
 fn proc_a_backup_continues_after_a_kill_and_outlives_a_failing_bucket() {
     let Some(garage) = Garage::start() else { return };
     let relay = Relay::to(garage.port);
-    let mut old = Cluster::start("crdt", 3, &Garage::variables(relay.port));
+    let variables = [Garage::variables(relay.port), vec![("CLUSTER_BACKUP_RETRYFOR", "8s".into())]].concat();
+    let mut old = Cluster::start("crdt", 3, &variables);
     let mut files = old.fill();
     *relay.fault.lock() = Fault::Unavailable(3);
     old.totals("create");
@@ -157,6 +158,8 @@ fn proc_a_damaged_object_is_named_and_replaced_among_more_than_a_thousand() {
     assert!(old.ctl(1, "health").contains("the backups are damaged"));
     old.totals("create");
     let new = replace(old, "crdt", &variables, &files);
+    assert!(new.ctl(2, "backup prune --keep 1").contains("belongs to another cluster"));
+    new.totals("create --take-over");
     new.totals("prune --keep 1");
     assert_eq!((garage.list("packs").len(), states(&new)), (2, vec![json!("complete")]));
     new.totals("verify");

@@ -112,7 +112,7 @@ fn proc_health_reports_scheduled_backups_that_fail_or_lack_content() {
 
     fs::create_dir(&folder).expect("created");
     let first = until(peer, &["backup", "ls"], |list| list.contains("| complete |"));
-    until(peer, &["backup", "ls"], |list| list.matches("| complete |").count() == 2 && !list.contains(&first[..29]));
+    until(peer, &["backup", "ls"], |list| list.matches("| complete |").count() >= 2 && !list.contains(&first[..29]));
     until(peer, &["health"], |health| !health.contains("has failed"));
     until_worker(port, "backup-schedule", (true, false));
 
@@ -135,18 +135,32 @@ fn proc_health_reports_scheduled_backups_that_fail_or_lack_content() {
     let new = Cluster::start("crdt", 1, &in_folder(&folder));
     assert!(new.ctl(3, "backup verify").contains("| INCOMPLETE: lacks content of 1 pin | 2 pins |"));
     assert!(new.ctl(3, "backup restore").contains(&format!("FAILED {UNKNOWN}")));
-    assert!(new.ctl(3, "backup create").contains(&format!("FAILED {UNKNOWN}")));
+    assert!(new.ctl(2, "backup create").contains("belongs to another cluster"));
+    assert!(new.ctl(3, "backup create --take-over").contains(&format!("FAILED {UNKNOWN}")));
     new.ctl(0, &format!("pin rm {UNKNOWN}"));
     new.compare(&files);
 }
 
-/// It has a file, a sharded file, and the admin `ada`. A tenant has a request for the first file.
 #[test]
-fn proc_a_backup_of_version_1_is_restored() {
+fn proc_a_backup_of_version_1_is_restored_and_continued() {
+    restore_and_continue("1-backup");
+}
+
+/// It is encrypted, and has its key in the file `key.txt`.
+#[test]
+fn proc_a_backup_of_version_2_is_restored_and_continued() {
+    restore_and_continue("2-backup");
+}
+
+/// The backup has a file, a sharded file, and the admin `ada`. A tenant has a request for the first file.
+fn restore_and_continue(name: &str) {
     let folder = tempfile::tempdir().expect("a folder");
-    let archive = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/formats/1-backup.tar.gz"));
+    let archive =
+        fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/formats/{name}.tar.gz")));
     tar::Archive::new(flate2::read::GzDecoder::new(archive.expect("there"))).unpack(&folder).expect("unpacked");
-    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let key = Some(folder.path().join("key.txt")).filter(|key| key.exists());
+    let key = Vec::from_iter(key.map(|key| ("CLUSTER_BACKUP_KEYFILE", key.display().to_string())));
+    let cluster = Cluster::start("crdt", 1, &[in_folder(folder.path()), key].concat());
     cluster.totals("verify");
 
     let reports = values(&cluster.ctl(0, "--enc json backup restore"));
@@ -158,6 +172,8 @@ fn proc_a_backup_of_version_1_is_restored() {
         );
     }
     assert!(cluster.ctl(0, "--force-http --basic-auth ada:pw --owner ann pin ls").contains("| anns |"));
+    let next = cluster.ctl(0, "--force-http --basic-auth ada:pw backup create --take-over");
+    assert!(next.contains("| complete |") && next.contains("| 0 B new"), "{next}");
 }
 
 #[test]
@@ -192,7 +208,7 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     let restored = super::expect(0, second.peers[0].ctl(&["backup", "restore"]));
 
     assert!(format!("{restored:?}").contains("had never arrived"), "{restored:?}");
-    until(&second.peers[0], &["backup", "create"], |made| made.contains("| complete | 2 pins"));
+    until(&second.peers[0], &["backup", "create", "--take-over"], |made| made.contains("| complete | 2 pins"));
     second.ctl(0, "ipfs gc");
     second.ctl(0, &format!("pin add --no-status {}", cid_of(&replaced)));
     second.ctl(0, &format!("pin rm {UNKNOWN}"));
@@ -224,4 +240,20 @@ fn proc_a_direct_pin_does_not_pass_for_the_recursive_one_of_a_backup() {
     let failed = cluster.ctl(3, "backup restore");
 
     assert!(failed.contains("only its root block"), "{failed}");
+}
+
+#[test]
+fn proc_an_expired_pin_returns_if_it_is_asked_for() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = cluster.add(1, 1_000, "--name=file");
+    cluster.ctl(0, &format!("pin set --expire-in 10s {}", cid_of(&files)));
+    assert_eq!(cluster.totals("create")["pins"], 1);
+    until(&cluster.peers[0], &["pin", "ls"], str::is_empty);
+    assert_eq!(cluster.totals("restore")["pins_expired"], 1);
+
+    cluster.totals("restore --name file");
+
+    assert!(cluster.ctl(0, "pin ls").contains("Exp: ∞"));
+    cluster.compare(&files);
 }

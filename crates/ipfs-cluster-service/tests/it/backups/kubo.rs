@@ -30,6 +30,11 @@ fn peer_of(kubo: &RealKubo, backups: &Path) -> (Peer, Place) {
 fn proc_a_backup_goes_from_embedded_nodes_to_a_peer_with_kubo_and_on_to_kubo_alone() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let key = second.path().join("key.txt");
+    let keygen = Command::new("age-keygen").arg("-o").arg(&key).output_in_time();
+    if keygen.and(Command::new("jq").arg("--version").output_in_time()).is_err() {
+        return cluster_testkit::skip("`age` or `jq` is not installed");
+    }
     let old = Cluster::start("crdt", 3, &in_folder(first.path()));
     let files = old.fill();
     old.totals("create");
@@ -39,24 +44,27 @@ fn proc_a_backup_goes_from_embedded_nodes_to_a_peer_with_kubo_and_on_to_kubo_alo
     expect(0, peer.ctl(&["backup", "restore", "--replication=1"]));
     compare(&kubo, &files);
 
-    // The next backup must read all content from this Kubo.
-    std::fs::rename(first.path(), second.path()).expect("moved");
-    std::fs::create_dir(first.path()).expect("created");
-    let id = expect(0, peer.ctl(&["backup", "create"])).stdout[..29].to_owned();
+    // The next backup must read all content from this Kubo. It also has a pin without content.
+    let [location, key] = [second.path(), &key].map(|path| path.display().to_string());
+    expect(0, peer.ctl(&["config", "set", "backup.location", &location, "backup.key_file", &key]));
+    expect(0, peer.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]));
+    let id = expect(0, peer.ctl(&["backup", "create"])).stdout;
+    let id = &id.lines().find(|line| line.contains("| complete |")).expect("a backup")[..29];
     let alone = RealKubo::start("none").expect("a Kubo");
     let (steps, program) = (
-        Procedure::of("operations/backup.md", "Reading a backup with Kubo alone", 3),
+        Procedure::of("operations/backup.md", "Reading a backup with Kubo alone", 4),
         RealKubo::program().expect("a Kubo"),
     );
-    for step in [2, 3] {
+    for step in [2, 3, 4] {
         let script = steps
             .block(step)
             .replace("ipfs ", &format!("'{}' ", program.display()))
+            .replace("KEY", &key)
             .replace("/ID/", &format!("/{id}/"));
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &script])
-            .current_dir(first.path())
+            .current_dir(second.path())
             .env("IPFS_PATH", alone.folder())
             .env("IPFS_TELEMETRY", "off");
         expect(0, CtlRun::of(&mut shell));

@@ -6,6 +6,7 @@ mod folder;
 mod garage;
 mod kubo;
 mod relay;
+mod shared;
 
 use crate::crdt_cluster::{can_choose, until};
 use crate::embedded::{add, get};

@@ -1,0 +1,309 @@
+//! What the cluster remembers of its backups, in its records. A location belongs to the cluster that has begun its latest
+//! backup. So a copy of a cluster loses it as soon as one of the two makes a backup, and a takeover is just a backup.
+//!
+//! ```text
+//! backup/made/ID               a backup that the cluster has begun or finished, until it is pruned
+//! backup/at/PLACE/plan         the schedule of a location, so that all members notice if its peer is gone
+//! backup/at/PLACE/checked      the result of the last check
+//! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
+//! backup/at/PLACE/failed/JOB   the error of the last job of a kind
+//! backup/restore               when a restore of everything began that has not ended
+//! backup/restorable            the pins without a copy whose content the backups have
+//! ```
+//!
+//! All values are JSON. PLACE is a hash that stands for a location.
+
+use crate::bucket::Bucket;
+use crate::error::{Error, Result};
+use crate::manifest::{self, Flaw, STARTED, Stored, time_of};
+use cluster_types::account::{RecordEdits, Records};
+use cluster_types::backup::{Backup, Restorable};
+use cluster_types::{GoDuration, PeerId, Timestamp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const PREFIX: &str = "backup/";
+const MADE: &str = "backup/made/";
+const AT: &str = "backup/at/";
+const RESTORE: &str = "backup/restore";
+
+/// The most backups of a location that are remembered. Each report of health reads them.
+const MADE_MAX: usize = 1_000;
+
+/// The most records in one change of the consensus.
+const EDITS_MAX: usize = 256;
+
+/// Where the records are.
+pub(crate) trait Memory {
+    async fn read(&self) -> Result<Records>;
+
+    /// They are durable when this returns.
+    async fn write(&self, edits: RecordEdits) -> Result<()>;
+}
+
+/// The records, as one peer uses them for one location.
+pub(crate) struct History<M> {
+    pub(crate) memory: M,
+    pub(crate) me: PeerId,
+    pub(crate) place: String,
+    /// When the last backup of version 1 began that this peer has made there.
+    pub(crate) inherited: Option<Timestamp>,
+}
+
+/// The records at one moment.
+#[derive(Default)]
+pub(crate) struct Remembered(Records);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Made {
+    place: String,
+    sequence: u64,
+    /// `None` while it is unfinished.
+    pub(crate) pins_incomplete: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub(crate) location: String,
+    /// The peer that has written this.
+    pub(crate) peer: PeerId,
+    pub(crate) interval: GoDuration,
+    pub(crate) check_interval: GoDuration,
+    /// Since when the cluster has had both a schedule and something to back up.
+    pub(crate) since: Timestamp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Checked {
+    /// The backups that have lost something.
+    pub(crate) damaged: Vec<String>,
+    /// The last pack that was read in this round. Empty: the next round begins.
+    pub(crate) after: String,
+    /// When the last round ended.
+    pub(crate) completed_at: Option<Timestamp>,
+    /// Whether a pack was retired, and no backup has begun since.
+    pub(crate) must_heal: bool,
+}
+
+/// The kinds of jobs whose failure is remembered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Backup,
+    Prune,
+    Check,
+}
+
+/// A location, compared with the records.
+pub(crate) struct Survey {
+    /// The oldest first. One that is known to be finished, and has no manifest, is damaged.
+    pub(crate) backups: Vec<Stored>,
+    /// The finished backups that have no manifest any more, with their numbers.
+    pub(crate) vanished: Vec<(String, u64)>,
+    pub(crate) is_ours: bool,
+    next_sequence: u64,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 3] = [Self::Backup, Self::Prune, Self::Check];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "failed/backup",
+            Self::Prune => "failed/prune",
+            Self::Check => "failed/check",
+        }
+    }
+}
+
+impl Remembered {
+    /// The backups at a location, the oldest first.
+    pub(crate) fn made(&self, place: &str) -> Vec<(&str, Made)> {
+        let mut all = Vec::from_iter(self.below::<Made>(MADE).filter(|(_, made)| made.place == place));
+        all.sort_by_key(|(_, made)| made.sequence);
+        all
+    }
+
+    /// When the last finished backup began, and how many of its pins lack content.
+    pub(crate) fn last_finished(&self, place: &str) -> Option<(Timestamp, u64)> {
+        self.made(place).into_iter().rev().find_map(|(id, made)| time_of(id).zip(made.pins_incomplete))
+    }
+
+    /// All plans, by their places.
+    pub(crate) fn plans(&self) -> impl Iterator<Item = (&str, Plan)> {
+        self.below(AT).filter_map(|(key, plan)| Some((key.strip_suffix("/plan")?, plan)))
+    }
+
+    pub(crate) fn plan(&self, place: &str) -> Option<Plan> {
+        self.get(&key_at(place, "plan"))
+    }
+
+    pub(crate) fn checked(&self, place: &str) -> Option<Checked> {
+        self.get(&key_at(place, "checked"))
+    }
+
+    pub(crate) fn vanished(&self, place: &str) -> Vec<String> {
+        self.get(&key_at(place, "vanished")).unwrap_or_default()
+    }
+
+    pub(crate) fn failure(&self, place: &str, kind: Kind) -> Option<String> {
+        self.get(&key_at(place, kind.name()))
+    }
+
+    pub(crate) fn restore(&self) -> Option<Timestamp> {
+        self.get(RESTORE)
+    }
+
+    fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        serde_json::from_slice(self.0.get(key)?).ok()
+    }
+
+    fn below<T: DeserializeOwned>(&self, prefix: &'static str) -> impl Iterator<Item = (&str, T)> {
+        self.0
+            .iter()
+            .filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, serde_json::from_slice(value).ok()?)))
+    }
+}
+
+impl<M: Memory> History<M> {
+    pub(crate) async fn read(&self) -> Result<Remembered> {
+        self.memory.read().await.map(Remembered)
+    }
+
+    /// Lists the backups. A job writes its record before its first object and after its manifest, and removes it before them. So
+    /// one that runs meanwhile looks neither foreign nor vanished.
+    pub(crate) async fn survey(&self, bucket: &Bucket) -> Result<Survey> {
+        let before = self.read().await?;
+        let mut backups = manifest::list(bucket).await?;
+        let after = self.read().await?;
+        let is_known = |id: &str| after.0.contains_key(&format!("{MADE}{id}"));
+        let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
+        let vanished = before
+            .made(&self.place)
+            .into_iter()
+            .filter(|(id, made)| made.pins_incomplete.is_some() && is_known(id) && !is_listed(id));
+        let vanished = Vec::from_iter(vanished.map(|(id, made)| (id.to_owned(), made.sequence)));
+        for backup in backups.iter_mut().filter(|backup| vanished.iter().any(|(id, _)| *id == backup.id)) {
+            backup.manifest = Some(Err(Flaw::Missing));
+        }
+        let is_inherited = |backup: &Stored| {
+            self.inherited.is_some_and(|at| at.trunc_secs() == backup.summary().started_at.trunc_secs())
+        };
+        let is_ours = match backups.last() {
+            Some(latest) if latest.sequence() > 0 => is_known(&latest.id),
+            _ => {
+                backups.iter().all(|backup| backup.manifest.is_none())
+                    || backups.iter().any(|backup| is_inherited(backup) || is_known(&backup.id))
+            }
+        };
+        let remembered = after.made(&self.place).last().map(|(_, made)| made.sequence);
+        let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
+        Ok(Survey { backups, vanished, is_ours, next_sequence })
+    }
+
+    /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones.
+    pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
+        let made = Made { place: self.place.clone(), sequence: survey.next_sequence, pins_incomplete: None };
+        if takes_over {
+            self.forget(survey.vanished.iter().map(|(id, _)| id.as_str())).await?;
+        }
+        let mut edits = vec![edit(format!("{MADE}{id}"), Some(made))];
+        edits.push(self.vanished(if takes_over { &[] } else { &survey.vanished }));
+        let checked = self.read().await?.checked(&self.place);
+        edits.push(edit(key_at(&self.place, "checked"), checked.map(|it| Checked { must_heal: false, ..it })));
+        self.change(edits).await.map(|()| survey.next_sequence)
+    }
+
+    /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
+    pub(crate) async fn finish(&self, backup: &Backup, sequence: u64) -> Result<()> {
+        let made = Made { place: self.place.clone(), sequence, pins_incomplete: Some(backup.pins_incomplete) };
+        let remembered = self.read().await?;
+        let all = remembered.made(&self.place);
+        let is_over = |(at, (_, made)): &(usize, &(&str, Made))| {
+            made.sequence < sequence && (made.pins_incomplete.is_none() || at + MADE_MAX < all.len())
+        };
+        let over = all.iter().enumerate().filter(is_over).map(|(_, (id, _))| (format!("{MADE}{id}"), None));
+        self.change([edit(format!("{MADE}{}", backup.id), Some(made))].into_iter().chain(over).collect()).await
+    }
+
+    /// Call this before backups are removed.
+    pub(crate) async fn forget(&self, ids: impl Iterator<Item = &str>) -> Result<()> {
+        let ids = Vec::from_iter(ids);
+        let remembered = self.read().await?;
+        let without_these = |mut all: Vec<String>| {
+            all.retain(|id| !ids.contains(&id.as_str()));
+            all
+        };
+        let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_these(it.damaged), ..it });
+        let vanished = Some(without_these(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
+        let mut edits = Vec::from_iter(ids.iter().map(|id| (format!("{MADE}{id}"), None)));
+        edits.extend([edit(key_at(&self.place, "checked"), checked), edit(key_at(&self.place, "vanished"), vanished)]);
+        self.change(edits).await
+    }
+
+    pub(crate) async fn set_checked(&self, checked: &Checked, survey: &Survey) -> Result<()> {
+        let mut checked = checked.clone();
+        checked.damaged.drain(..checked.damaged.len().saturating_sub(MADE_MAX));
+        self.change(vec![edit(key_at(&self.place, "checked"), Some(checked)), self.vanished(&survey.vanished)]).await
+    }
+
+    pub(crate) async fn set_failure(&self, kind: Kind, error: Option<String>) -> Result<()> {
+        self.change(vec![edit(key_at(&self.place, kind.name()), error)]).await
+    }
+
+    pub(crate) async fn set_plan(&self, place: &str, plan: Option<Plan>) -> Result<()> {
+        self.change(vec![edit(key_at(place, "plan"), plan)]).await
+    }
+
+    pub(crate) async fn set_restore(&self, begun_at: Option<Timestamp>) -> Result<()> {
+        self.change(vec![edit(RESTORE.into(), begun_at)]).await
+    }
+
+    pub(crate) async fn set_restorable(&self, found: Restorable) -> Result<()> {
+        self.change(vec![edit(Restorable::KEY.into(), Some(found).filter(|found| found.pins > 0))]).await
+    }
+
+    fn vanished(&self, all: &[(String, u64)]) -> (String, Option<Vec<u8>>) {
+        let ids = Vec::from_iter(all.iter().map(|(id, _)| id));
+        edit(key_at(&self.place, "vanished"), Some(ids).filter(|ids| !ids.is_empty()))
+    }
+
+    /// Writes only what differs.
+    async fn change(&self, mut edits: RecordEdits) -> Result<()> {
+        let records = self.memory.read().await?;
+        edits.retain(|(key, value)| records.get(key) != value.as_ref());
+        for edits in edits.chunks(EDITS_MAX) {
+            self.memory.write(edits.to_vec()).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Survey {
+    pub(crate) async fn check_is_ours(&self, bucket: &Bucket) -> Result<()> {
+        let Some(latest) = self.backups.last().filter(|_| !self.is_ours) else { return Ok(()) };
+        let started = bucket.get(&manifest::path(&latest.id, STARTED)).await.ok().flatten().unwrap_or_default();
+        let peer = str::from_utf8(&started).ok().and_then(|text| text.parse::<PeerId>().ok());
+        Err(Error::Invalid(format!(
+            "{} belongs to another cluster: this one has not made its latest backup, {}{}. Choose another location. If that \
+             cluster is gone, or this one has lost its datastore, restore what you need, and run `ipfs-cluster-ctl backup create \
+             --take-over`",
+            bucket.location,
+            latest.id,
+            peer.map(|peer| format!(", which is from the peer {peer}")).unwrap_or_default()
+        )))
+    }
+
+    /// The vanished backups that were made after this one.
+    pub(crate) fn vanished_after(&self, backup: &Stored) -> impl Iterator<Item = &String> {
+        self.vanished.iter().filter(|(_, sequence)| *sequence > backup.sequence()).map(|(id, _)| id)
+    }
+}
+
+fn key_at(place: &str, name: &str) -> String {
+    format!("{AT}{place}/{name}")
+}
+
+fn edit(key: String, value: Option<impl Serialize>) -> (String, Option<Vec<u8>>) {
+    (key, value.map(|value| serde_json::to_vec(&value).expect("a record has only numbers and texts")))
+}

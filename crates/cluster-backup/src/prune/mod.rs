@@ -1,0 +1,138 @@
+//! Removes old backups, and the packs that the others do not need. This file chooses the backups and marks their blocks;
+//! `packs` removes and rewrites packs. See [`retired`](crate::retired) for why this is safe while other jobs run.
+
+mod packs;
+
+use crate::catalog::{self, Catalog, Pack, Purpose};
+use crate::error::{Error, Result};
+use crate::history::{History, Memory};
+use crate::job::Job;
+use crate::manifest::{self, Flaw, INCOMPLETE, PINS, STARTED, Stored};
+use crate::pack;
+use crate::retention::{self, Finished, Retention};
+use crate::table::Table;
+use crate::walk::{Walk, replaced_by};
+use cluster_types::backup::{BackupReport, BackupState};
+use cluster_types::{StateEntry, Timestamp};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// An unfinished backup counts as running until it has written nothing for so long.
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Order {
+    pub(crate) retention: Retention,
+    /// The schedule also keeps the backups from before a sharp shrinkage.
+    pub(crate) is_scheduled: bool,
+    pub(crate) is_dry_run: bool,
+}
+
+pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order) -> Result<()> {
+    // The backups are listed before the packs, so that the catalog has all packs of the pins that are seen.
+    let survey = history.survey(&job.bucket).await?;
+    survey.check_is_ours(&job.bucket).await?;
+    let all = &survey.backups;
+    // Such a backup can be one that must stay.
+    let is_unreadable = |backup: &&Stored| matches!(backup.manifest, Some(Err(Flaw::Unreadable(_))));
+    all.iter().filter(is_unreadable).try_for_each(Stored::check_manifest)?;
+    job.accept();
+    let catalog = Catalog::load(job, Purpose::Prune).await?;
+    let retained = retained(job, all, order).await;
+    let (kept, expired): (Vec<_>, Vec<_>) = all.iter().partition(|backup| match backup.manifest {
+        Some(_) => retained.contains(backup.id.as_str()),
+        None => can_be_running(job, backup, all, &catalog),
+    });
+    let needed = mark(job, &catalog, &kept).await?;
+    if !order.is_dry_run {
+        // First, so that no other job finds them vanished.
+        history.forget(expired.iter().map(|backup| backup.id.as_str())).await?;
+    }
+    for backup in expired {
+        if !order.is_dry_run {
+            manifest::remove(&job.bucket, backup).await?;
+        }
+        job.report(BackupReport::Backup(backup.summary())).await;
+    }
+    let is_running =
+        |pack: &Pack| kept.iter().any(|it| it.manifest.is_none() && pack::job_of(&pack.name) == Some(&it.id));
+    let goes = |pack: &Pack| {
+        pack.is_unreliable || (!is_running(pack) && pack.needed_bytes.is_none_or(|bytes| bytes * 2 < pack.data_bytes))
+    };
+    let going = (0..).zip(catalog.packs().iter()).filter(|(_, pack)| goes(pack)).map(|(number, _)| number).collect();
+    packs::remove(job, (&catalog, &needed), going, all, order.is_dry_run).await?;
+    if job.bucket.has_kept_versions() {
+        let advice = "give it a lifecycle rule that expires noncurrent versions and delete markers";
+        job.note(format!("the bucket keeps removed objects, so their space is not free yet: {advice}")).await;
+    }
+    Ok(())
+}
+
+/// The finished backups that stay.
+async fn retained<'a>(job: &Job, all: &'a [Stored], order: Order) -> BTreeSet<&'a str> {
+    let describe = |backup: &'a Stored| Finished {
+        id: &backup.id,
+        is_complete: backup.summary().state == BackupState::Complete,
+        pins: backup.intact_manifest().map(|manifest| manifest.pins),
+        content_bytes: backup.intact_manifest().and_then(|manifest| manifest.content_bytes),
+    };
+    let finished = Vec::from_iter(all.iter().filter(|backup| backup.manifest.is_some()).map(describe));
+    let mut kept = order.retention.kept(&finished);
+    let by_age = kept.len() - Retention { last: order.retention.last, ..Retention::default() }.kept(&finished).len();
+    if by_age > 0 && !order.is_scheduled {
+        job.note(format!("backups that stay by their age: {by_age} (see backup.keep_daily and the keys after it)"))
+            .await;
+    }
+    for [before, after] in retention::shrinkages(&finished).into_iter().filter(|_| order.is_scheduled) {
+        kept.extend([before, after]);
+    }
+    kept
+}
+
+/// The present is the earlier of the peer's time and that of the latest backup. So one wrong clock abandons no backup,
+/// and the latest one, which shows whose location this is, always stays.
+fn can_be_running(job: &Job, backup: &Stored, all: &[Stored], catalog: &Catalog) -> bool {
+    let written_at = |backup: &Stored| {
+        let packs = catalog.packs();
+        let of_packs = packs.iter().filter(|pack| pack.name.starts_with(&backup.id)).map(|pack| pack.modified);
+        backup.objects.values().map(|object| object.modified).chain(of_packs).max().unwrap_or_default()
+    };
+    let now = all.last().map_or(Timestamp::ZERO, written_at).min(job.started_at);
+    backup.objects.contains_key(STARTED) && now.saturating_since(written_at(backup)) < ABANDONED_AFTER
+}
+
+/// Returns the blocks that these backups need, and notes them in the catalog. It fails if one is missing, because the
+/// blocks below that one would count as unneeded.
+async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table> {
+    let mut needed = Table::new(&job.scratch)?;
+    let mut whole = Table::new(&job.scratch)?;
+    for backup in backups {
+        backup.check_manifest()?;
+        for file in backup.files(PINS) {
+            let pins = backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin);
+            let with_replaced =
+                |pin| replaced_by(&pin).filter(|_| file.starts_with(INCOMPLETE)).into_iter().chain([pin]);
+            for pin in pins.flat_map(with_replaced) {
+                let key = Walk::key(&pin);
+                if whole.get(&key)?.is_some() {
+                    continue;
+                }
+                let mut walk = Walk::new(catalog, &pin);
+                while let Some(block) = walk.next_placed().await? {
+                    if needed.insert(&catalog::key(&block.entry.cid), Default::default())? {
+                        catalog.need(&block);
+                    }
+                }
+                match walk.lack() {
+                    None => drop(whole.insert(&key, Default::default())?),
+                    Some(_) if file.starts_with(INCOMPLETE) => {}
+                    Some(lack) => {
+                        let problem = format!("lacks content of {}, so nothing was pruned: {lack}", pin.cid);
+                        return Err(Error::damaged(format!("the backup {}", backup.id), problem));
+                    }
+                }
+            }
+        }
+    }
+    Ok(needed)
+}

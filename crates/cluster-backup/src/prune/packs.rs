@@ -1,0 +1,192 @@
+//! Removes packs. One goes only when each needed block in it was read and hashed in a pack that stays, or was copied to a new one.
+//!
+//! The packs that need no copying go first, and the others in rounds that double in size. Each round frees more than it has
+//! written, so a full location can be pruned.
+
+use crate::bucket::SMALL_AT_ONCE;
+use crate::catalog::{self, Catalog};
+use crate::error::{Error, Result};
+use crate::index::{self, Entry};
+use crate::job::Job;
+use crate::manifest::{self, PINS, Stored};
+use crate::packer::{BATCH_MAX, Packer, packing};
+use crate::table::Table;
+use crate::{pack, retired, verify};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+struct Removal<'a> {
+    job: &'a Job,
+    catalog: &'a Catalog,
+    needed: &'a Table,
+    going: BTreeSet<u32>,
+    is_dry_run: bool,
+    /// The packs that stay and were read, and whether each was whole.
+    twins: BTreeMap<u32, bool>,
+    /// The new packs.
+    copies: &'a Catalog,
+}
+
+/// Removes the packs with these numbers. `seen` are the backups whose blocks are `needed`, or that were removed.
+pub(super) async fn remove(
+    job: &Job,
+    (catalog, needed): (&Catalog, &Table),
+    going: BTreeSet<u32>,
+    seen: &[Stored],
+    is_dry_run: bool,
+) -> Result<()> {
+    let copies = &Catalog::empty(job)?;
+    let mut this = Removal { job, catalog, needed, going, is_dry_run, twins: BTreeMap::new(), copies };
+    let mut unneeded = Vec::new();
+    let mut partly_needed = Vec::new();
+    for number in this.going.clone() {
+        match &this.blocks_to_copy(number).await?[..] {
+            [] => unneeded.push(number),
+            blocks => partly_needed.push((blocks.iter().map(|block| u64::from(block.length)).sum::<u64>(), number)),
+        }
+    }
+    if is_dry_run {
+        job.count(|totals| totals.bytes = partly_needed.iter().map(|(bytes, _)| bytes).sum());
+        this.count_removed(&Vec::from_iter(this.going.iter().copied()));
+        return Ok(());
+    }
+    this.delete(&unneeded, seen).await?;
+    partly_needed.sort_unstable();
+    let mut rest = &partly_needed[..];
+    while !rest.is_empty() {
+        let round;
+        (round, rest) = rest.split_at(rest.len().min(partly_needed.len() - rest.len() + 1));
+        let rewrite = async |packer: &Packer<'_>| {
+            let mut copied = Vec::new();
+            for (_, number) in round {
+                copied.extend(this.copy(packer, *number).await?.then_some(*number));
+            }
+            Ok(copied)
+        };
+        let copied = packing(job, &manifest::new_id(job.started_at), copies, rewrite).await?;
+        this.delete(&copied, seen).await?;
+    }
+    remove_leftovers(job).await
+}
+
+impl Removal<'_> {
+    fn name_of(&self, number: u32) -> String {
+        self.catalog.packs()[number as usize].name.clone()
+    }
+
+    /// The needed blocks of a pack that have no good copy outside of the packs that go.
+    async fn blocks_to_copy(&mut self, number: u32) -> Result<Vec<Entry>> {
+        let mut blocks = Vec::new();
+        let mut own_bytes = 0;
+        for entry in catalog::entries_of(self.job, &self.name_of(number)).await? {
+            let Some(first) = self.catalog.get(entry.cid)? else { continue };
+            if self.needed.get(&catalog::key(&entry.cid))?.is_none() {
+                continue;
+            }
+            if first.pack == number {
+                own_bytes += u64::from(entry.length);
+            }
+            if self.copies.get(entry.cid)?.is_none() && !self.is_good_twin(first.pack).await? {
+                blocks.push(entry);
+            }
+        }
+        if own_bytes < self.catalog.packs()[number as usize].needed_bytes.unwrap_or(0) {
+            return Err(self.changed(number));
+        }
+        Ok(blocks)
+    }
+
+    fn changed(&self, number: u32) -> Error {
+        Error::Conflict(format!("{} was pruned or damaged meanwhile", self.catalog.path_of(number)))
+    }
+
+    /// Whether a pack stays, and all its blocks are whole.
+    async fn is_good_twin(&mut self, number: u32) -> Result<bool> {
+        if self.going.contains(&number) {
+            return Ok(false);
+        }
+        if let Some(is_whole) = self.twins.get(&number) {
+            return Ok(*is_whole);
+        }
+        let (good, is_whole) = verify::check_pack(self.job, &self.name_of(number)).await?;
+        if is_whole && good.is_empty() {
+            return Err(self.changed(number));
+        }
+        if !is_whole && !self.is_dry_run {
+            retired::retire(&self.job.bucket, &self.name_of(number)).await?;
+        }
+        self.twins.insert(number, is_whole);
+        Ok(is_whole)
+    }
+
+    /// Returns whether the pack can go. One with a needed block that is damaged everywhere stays, since it may yet be repaired.
+    async fn copy(&mut self, packer: &Packer<'_>, number: u32) -> Result<bool> {
+        let job = self.job;
+        let entries = self.blocks_to_copy(number).await?;
+        let bytes = match job.unless_damaged(job.bucket.read(&self.catalog.path_of(number)).await).await? {
+            Some(read) => read.ok_or_else(|| self.changed(number))?.bytes,
+            None => Default::default(),
+        };
+        let mut blocks = Vec::new();
+        for entry in &entries {
+            let data = match entry.checked_data(&bytes, 0) {
+                None => self.catalog.read_other_copy(job, entry.cid, number).await?,
+                own => own,
+            };
+            blocks.extend(data.map(|data| (entry.cid, data)));
+        }
+        if blocks.len() < entries.len() {
+            retired::retire(&job.bucket, &self.name_of(number)).await?;
+            job.object_damaged(self.catalog.path_of(number), "is damaged, and stays because a backup needs it").await;
+        }
+        for batch in blocks.chunks(BATCH_MAX) {
+            packer.add(batch).await?;
+        }
+        Ok(blocks.len() == entries.len())
+    }
+
+    async fn delete(&self, numbers: &[u32], seen: &[Stored]) -> Result<()> {
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        let bucket = &self.job.bucket;
+        let names = || stream::iter(numbers).map(|number| Ok(self.name_of(*number)));
+        names().try_for_each_concurrent(SMALL_AT_ONCE, async |name| retired::retire(bucket, &name).await).await?;
+        for (id, objects) in manifest::list_objects(bucket).await? {
+            let is_seen =
+                |file: &String| seen.iter().any(|backup| backup.id == id && backup.objects.contains_key(file));
+            if !objects.keys().filter(|file| file.starts_with(PINS)).all(is_seen) {
+                return Err(Error::Conflict(format!(
+                    "the backup {id} was made meanwhile, so not all content was removed"
+                )));
+            }
+        }
+        let twins = self.twins.iter().filter(|(_, is_whole)| **is_whole).map(|(number, _)| self.name_of(*number));
+        retired::check(bucket, &Vec::from_iter(twins.chain(self.copies.needed()))).await?;
+        let remove = async |name: String| {
+            bucket.delete(&index::path(&name)).await?;
+            bucket.delete(&pack::path(&name)).await
+        };
+        names().try_for_each_concurrent(SMALL_AT_ONCE, remove).await?;
+        self.count_removed(numbers);
+        Ok(())
+    }
+
+    fn count_removed(&self, numbers: &[u32]) {
+        let bytes: u64 = numbers.iter().map(|number| self.catalog.packs()[*number as usize].size).sum();
+        self.job.count(|totals| totals.removed_bytes += bytes);
+    }
+}
+
+/// Removes the marks and the indexes of packs that are gone. Both are written after their pack, and listed before it.
+async fn remove_leftovers(job: &Job) -> Result<()> {
+    let indexes = pack::list(&job.bucket, index::FOLDER, index::SUFFIX).await?;
+    let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
+    let is_gone = |name: &&String| !packs.contains_key(*name);
+    let marks = retired.keys().filter(is_gone).map(|name| retired::path(name));
+    let paths = marks.chain(indexes.keys().filter(is_gone).map(|name| index::path(name)));
+    stream::iter(paths)
+        .map(Ok)
+        .try_for_each_concurrent(SMALL_AT_ONCE, async |path| job.bucket.delete(&path).await)
+        .await
+}

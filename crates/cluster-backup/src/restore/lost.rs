@@ -1,0 +1,63 @@
+//! Brings the content of pins that have no copy. It needs no list of a backup, only the blocks, and logs no request: so it cannot
+//! bring back a pin that a client removes meanwhile.
+
+use super::PINS_AT_ONCE;
+use super::claims::Claims;
+use super::pins::Restorer;
+use crate::catalog::{Catalog, Purpose};
+use crate::error::{Error, Result};
+use crate::history::{History, Memory};
+use crate::job::Job;
+use crate::manifest;
+use crate::walk::Walk;
+use cluster_component::component::Adder;
+use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_types::backup::{BackupReport, Restorable};
+use cluster_types::{Pin, PinType};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::cell::RefCell;
+
+/// The most CIDs in the record.
+const NAMED_MAX: usize = 500;
+
+/// The cluster then remembers which pins are still restorable.
+pub(crate) async fn run(
+    job: &Job,
+    history: &History<impl Memory>,
+    (rpc, adder): (&Rpc, &dyn Adder),
+    is_dry_run: bool,
+) -> Result<()> {
+    if manifest::list(&job.bucket).await?.is_empty() {
+        return Err(Error::Invalid("there is no backup (check backup.location)".into()));
+    }
+    job.accept();
+    let catalog = Catalog::load(job, Purpose::Restore).await?;
+    let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims: Claims::new(job, rpc)?, is_dry_run };
+    let restorable = RefCell::new(Restorable::default());
+    let restore = async |pin: Pin| {
+        let mut walk = Walk::new(&catalog, &pin);
+        while walk.next_placed().await?.is_some() {}
+        match walk.lack() {
+            Some(_) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {}
+            Some(lack) => job.pin_failed(&pin, format!("the backups lack its content: {lack}")).await,
+            None if is_dry_run => {
+                job.count(|totals| totals.pins += 1);
+                let mut found = restorable.take();
+                found.pins += 1;
+                found.cids.extend((found.cids.len() < NAMED_MAX).then_some(pin.cid));
+                restorable.replace(found);
+                job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
+            }
+            None => restorer.refill(pin).await?,
+        }
+        Ok::<_, Error>(())
+    };
+    let mut pages = rpc.stream::<Cluster::PinsWithoutCopy>(Target::Local, ());
+    while let Some(mut page) = pages.try_next().await? {
+        // The shards of a root are pins of their own.
+        page.retain(|pin| pin.kind != PinType::Meta);
+        job.expect_more(page.len() as u64);
+        stream::iter(page).map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;
+    }
+    history.set_restorable(restorable.take()).await
+}

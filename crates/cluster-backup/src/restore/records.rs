@@ -1,0 +1,100 @@
+//! Restores users with their passwords, rights and tokens, and the settings. A cluster that has users gets none unless that is
+//! asked for, because the backup can have users who were removed on purpose. Settings must always be asked for: a cluster
+//! that only tries a restore must not call the webhooks of another one.
+
+use crate::config::SETTING;
+use crate::error::Result;
+use crate::job::Job;
+use crate::manifest::{RECORDS, Stored};
+use cluster_component::config::Settings;
+use cluster_component::rpc::{Accounts, Rpc, Target};
+use cluster_types::StateEntry;
+use cluster_types::access::TokenInfo;
+use cluster_types::account::{Account, HAS_USERS, RecordEdits, Records, TOKENS, USERS};
+use cluster_types::backup::{BackupOptions, RestoreOrder};
+use std::collections::BTreeSet;
+
+/// The most records in one change of the consensus.
+const EDITS_MAX: usize = 256;
+
+/// `is_search`: the order is about some pins, so that only what it asks for is restored.
+pub(super) async fn restore(
+    job: &Job,
+    rpc: &Rpc,
+    backup: &Stored,
+    (order, options): (&RestoreOrder, BackupOptions),
+    is_search: bool,
+) -> Result<()> {
+    if is_search && !order.adds_users && !options.adds_settings {
+        return Ok(());
+    }
+    let Some(saved) = read(job, backup).await? else { return Ok(()) };
+    let existing = rpc.call::<Accounts::Records>(Target::Local, String::new()).await?;
+    let mut settings = missing_settings(&saved, &existing);
+    if !settings.is_empty() {
+        let count = settings.len();
+        let advice = if options.adds_settings { "" } else { " (--settings adds them)" };
+        job.note(format!("settings and denylist entries of the backup that the cluster lacks: {count}{advice}")).await;
+    }
+    settings.retain(|_| options.adds_settings);
+    let users =
+        if is_search && !order.adds_users { Vec::new() } else { missing_users(job, saved, &existing, order).await };
+    for edits in [users, settings].concat().chunks(EDITS_MAX).filter(|_| !order.is_dry_run) {
+        rpc.call::<Accounts::EditRecords>(Target::Local, edits.to_vec()).await?;
+    }
+    Ok(())
+}
+
+/// Not those of the backups: this cluster has its own, or it could not restore.
+fn missing_settings(saved: &Records, existing: &Records) -> RecordEdits {
+    let is_wanted = |key: &str| key.strip_prefix(Settings::PREFIX).is_some_and(|path| path != SETTING);
+    let missing = saved.iter().filter(|(key, _)| is_wanted(key) && !existing.contains_key(*key));
+    missing.map(|(key, value)| (key.clone(), Some(value.clone()))).collect()
+}
+
+async fn missing_users(job: &Job, saved: Records, existing: &Records, order: &RestoreOrder) -> RecordEdits {
+    let is_missing = |name: &String| Account::read(existing, name).is_none();
+    let names: BTreeSet<String> = Account::all(&saved).map(|account| account.name).filter(is_missing).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    if existing.contains_key(HAS_USERS) && !order.adds_users {
+        job.note(format!("users of the backup that the cluster lacks: {} (--users adds them)", names.len())).await;
+        return Vec::new();
+    }
+    job.count(|totals| totals.users = names.len() as u64);
+    edits(saved, &names)
+}
+
+/// `None`: some are damaged. The others could give a user more rights than they had.
+async fn read(job: &Job, backup: &Stored) -> Result<Option<Records>> {
+    if job.bucket.key.is_some() && backup.intact_manifest().is_none() {
+        job.note("users and settings are left out: without the manifest, nothing shows that they are unchanged").await;
+        return Ok(None);
+    }
+    let mut records = Records::new();
+    for file in backup.files(RECORDS) {
+        let Some(entries) = job.unless_damaged(backup.read(&job.bucket, file).await).await? else { return Ok(None) };
+        for entry in entries {
+            if let StateEntry::Record(key, value) = entry {
+                records.insert(key, value);
+            }
+        }
+    }
+    Ok(Some(records))
+}
+
+/// A user exists only with the record of their ID, so that comes after their other records. Logins are required last.
+fn edits(saved: Records, names: &BTreeSet<String>) -> RecordEdits {
+    let user_of = |key: &str, value: &[u8]| match key.strip_prefix(USERS) {
+        Some(rest) => rest.split('/').next().map(str::to_owned),
+        None if key.starts_with(TOKENS) => serde_json::from_slice::<TokenInfo>(value).ok().map(|token| token.user),
+        None => None,
+    };
+    let is_wanted =
+        |key: &str, value: &[u8]| key == HAS_USERS || user_of(key, value).is_some_and(|user| names.contains(&user));
+    let mut edits: RecordEdits =
+        saved.into_iter().filter(|(key, value)| is_wanted(key, value)).map(|(key, value)| (key, Some(value))).collect();
+    edits.sort_by_key(|(key, _)| (key == HAS_USERS, key.ends_with("/id")));
+    edits
+}

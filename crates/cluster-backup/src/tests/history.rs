@@ -1,0 +1,118 @@
+//! A location has an owner and an order, and the cluster notices what it loses.
+
+use super::world::World;
+use crate::create;
+use crate::history::History;
+use crate::manifest::{self, MANIFEST, Manifest};
+use crate::retention::Retention;
+use cluster_types::backup::BackupState::{Complete, Damaged};
+
+const YEAR_SECS: i64 = 365 * 24 * 3600;
+
+async fn objects(world: &World) -> Vec<String> {
+    [world.names("backups").await, world.names("packs").await, world.names("retired").await].concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_cluster_only_reads_a_location_until_it_takes_over() {
+    let archive = World::with(&[1, 2]);
+    archive.create(1).await.unwrap();
+    let other = archive.stranger();
+    other.set(&[3]);
+    archive.change(&archive.names("packs").await[0], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    let before = objects(&archive).await;
+
+    for error in [other.create(1).await.unwrap_err(), other.prune(1).await.unwrap_err()] {
+        assert!(error.to_string().contains("belongs to another cluster"), "{error}");
+    }
+    assert_eq!((other.verify().await.1, objects(&archive).await), (vec![Damaged], before));
+
+    other.take_over().await.unwrap();
+    other.create(1).await.unwrap();
+    archive.prune(1).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_cluster_loses_the_location_with_the_next_backup() {
+    let archive = World::with(&[1]);
+    archive.create(1).await.unwrap();
+    let copy = archive.twin();
+
+    archive.create(1).await.unwrap();
+
+    copy.create(1).await.unwrap_err();
+    copy.prune(1).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backup_that_was_made_last_stays_whatever_the_clock_says() {
+    let world = World::with(&[1]);
+    world.now.update(|now| now + YEAR_SECS);
+    world.create(1).await.unwrap();
+    world.now.update(|now| now - YEAR_SECS);
+    world.set(&[2]);
+    let last = world.create(1).await.unwrap().id;
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!((world.finished().await, world.read_back().await), (vec![last], 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_schedule_keeps_the_last_backup_from_before_a_mass_unpin() {
+    let world = World::with(&[1, 2, 3]);
+    world.create(1).await.unwrap();
+    let full = world.create(1).await.unwrap().id;
+    for files in [&[][..], &[], &[], &[4, 5], &[4, 5, 6], &[4, 5, 6]] {
+        world.set(files);
+        world.create(1).await.unwrap();
+
+        world.prune_by(1, Retention { last: 1, ..Retention::default() }, true).await.unwrap();
+
+        assert_eq!(world.finished().await[0], full);
+    }
+    assert_eq!(world.read_back().await, 3);
+    world.prune(1).await.unwrap();
+    assert_eq!(world.read_back().await, 1, "an operator can remove it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_has_lost_its_manifest_is_damaged_until_its_loss_is_accepted() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    world.set(&[1, 2]);
+    let name = manifest::path(&world.create(1).await.unwrap().id, MANIFEST);
+    world.bucket(0).delete(&name).await.unwrap();
+
+    assert_eq!(world.verify().await, (vec![name], vec![Complete, Damaged]));
+
+    world.prune(1).await.unwrap_err();
+    world.create(1).await.unwrap();
+    assert!(matches!(&world.problems().await[..], [only] if only.contains("have vanished")));
+    world.take_over().await.unwrap();
+    assert_eq!(world.problems().await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_location_of_version_1_is_continued_by_its_peer_without_another_upload() {
+    let old = World::with(&[1, 2]);
+    let first = old.create(1).await.unwrap();
+    let bucket = old.bucket(0);
+    bucket.delete(&manifest::path(&first.id, "sequence-000001")).await.unwrap();
+    old.change(&manifest::path(&first.id, MANIFEST), |bytes| {
+        let Manifest { pins, pins_incomplete, uploaded_bytes, files, .. } = serde_json::from_slice(bytes).unwrap();
+        let fields = serde_json::json!({
+            "version": 1, "pins": pins, "pins_incomplete": pins_incomplete, "uploaded_bytes": uploaded_bytes, "files": files,
+        });
+        *bytes = fields.to_string().into();
+    })
+    .await;
+    let upgraded = old.stranger();
+    upgraded.create(1).await.unwrap_err();
+    let history = History { inherited: Some(first.started_at), ..upgraded.history() };
+
+    let second = create::run(&upgraded.job(0).0, &history, &upgraded, false).await.unwrap();
+
+    assert_eq!((second.uploaded_bytes, upgraded.finished().await), (0, vec![first.id, second.id]));
+    assert_eq!(upgraded.read_back().await, 2);
+}
