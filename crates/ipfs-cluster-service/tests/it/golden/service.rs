@@ -16,7 +16,30 @@ use std::time::Duration;
 const PORTS: [&str; 6] = ["9094", "9095", "9096", "9097", "5001", "9999"];
 
 /// The reason why new configurations differ.
-const NEW_DEFAULTS: &str = "new configurations replace lost machines, and set flood_publish";
+const NEW_DEFAULTS: &str =
+    "new configurations replace lost machines, set flood_publish, and have a retention for backups";
+
+/// The last section of a new configuration.
+const MAINTENANCE: &str = r#",
+  "maintenance": {
+    "backup": {
+      "location": "",
+      "endpoint": "",
+      "region": "",
+      "key_file": "",
+      "instance_role": false,
+      "interval": "0s",
+      "check_interval": "720h0m0s",
+      "keep": 7,
+      "keep_daily": 14,
+      "keep_weekly": 8,
+      "keep_monthly": 12,
+      "keep_yearly": 10,
+      "repair": false,
+      "retry_for": "10m0s",
+      "rate_max": ""
+    }
+  }"#;
 
 /// A case as it is with these differences.
 fn with_new_defaults(case: &Value) -> Value {
@@ -223,11 +246,14 @@ impl<'a> World<'a> {
     }
 }
 
-/// Adapts our configuration to the recording by replacing its last section, the datastore: we have only one store,
-/// without options.
+/// Adapts our configuration to the recording by replacing its last two sections: we have only one store, without options, and
+/// the reference has no backups.
 fn with_their_store(ours: &str, theirs: &str) -> String {
     const SECTION: &str = "  \"datastore\": {";
-    match (ours.strip_suffix(",\n  \"datastore\": {\n    \"fjall\": {}\n  }\n}"), theirs.find(SECTION)) {
+    match (
+        ours.strip_suffix(&format!(",\n  \"datastore\": {{\n    \"fjall\": {{}}\n  }}{MAINTENANCE}\n}}")),
+        theirs.find(SECTION),
+    ) {
         (Some(before), Some(at)) => format!("{before},\n{}", &theirs[at..]),
         // With raft, the reference's configuration has no such section.
         (Some(before), None) => format!("{before}\n}}"),
