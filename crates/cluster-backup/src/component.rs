@@ -252,12 +252,15 @@ impl BackupComponent {
             Task::Ordered(BackupOrder::Verify, _) => verify::run(job, history, None).await,
             Task::ScheduledCheck { share } => verify::run(job, history, Some(*share)).await,
             Task::Ordered(BackupOrder::Prune { keep, is_dry_run }, _) => {
-                let order =
-                    prune::Order { retention: retention(config, *keep)?, is_scheduled: false, is_dry_run: *is_dry_run };
+                let order = prune::Order {
+                    retention: retention(config, *keep)?,
+                    is_cautious: keep.is_none(),
+                    is_dry_run: *is_dry_run,
+                };
                 prune::run(job, history, order).await
             }
             Task::ScheduledPrune => {
-                let order = prune::Order { retention: retention(config, None)?, is_scheduled: true, is_dry_run: false };
+                let order = prune::Order { retention: retention(config, None)?, is_cautious: true, is_dry_run: false };
                 prune::run(job, history, order).await
             }
             Task::Ordered(BackupOrder::Restore(order), options) if options.only_lost => {

@@ -5,7 +5,7 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, PINS, RECORDS, Stored};
+use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, PINS, RECORDS, Stored, VERSIONS};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
@@ -41,6 +41,7 @@ struct Creation<'a, S> {
     catalog: Catalog,
     whole: Spool,
     incomplete: Spool,
+    versions: Spool,
     /// A pin whose content was gone before it could be saved.
     left_out: Cell<Option<Pin>>,
 }
@@ -77,12 +78,15 @@ pub(crate) async fn run(
         catalog,
         whole: Spool::new(job)?,
         incomplete: Spool::new(job)?,
+        versions: Spool::new(job)?,
         left_out: Cell::default(),
     };
     packing(job, &id, &this.catalog, async |packer| this.save_all(packer, pins, listed).await).await?;
 
     let mut files = BTreeMap::new();
-    for (kind, lines) in [(PINS, this.whole), (INCOMPLETE, this.incomplete), (RECORDS, records)] {
+    for (kind, lines) in
+        [(PINS, this.whole), (INCOMPLETE, this.incomplete), (VERSIONS, this.versions), (RECORDS, records)]
+    {
         files.extend(upload(job, &id, kind, lines).await?);
     }
     if let Err(error) = retired::check(&job.bucket, &this.catalog.needed()).await {
@@ -197,7 +201,10 @@ impl<S: Source> Creation<'_, S> {
     /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.
     async fn save_replaced(&self, packer: &Packer<'_>, pin: &Pin) -> Result<Option<String>> {
         let Some(old) = replaced_by(pin) else { return Ok(None) };
-        let Some(lack) = self.save_content(packer, &old).await? else { return Ok(None) };
+        let Some(lack) = self.save_content(packer, &old).await? else {
+            self.versions.add(&StateEntry::Pin(old))?;
+            return Ok(None);
+        };
         Ok(self.source.was_complete(&old).await?.then(|| lacks_both(&old, &lack)))
     }
 

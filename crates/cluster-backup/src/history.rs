@@ -2,7 +2,7 @@
 //! backup. So a copy of a cluster loses it as soon as one of the two makes a backup, and a takeover is just a backup.
 //!
 //! ```text
-//! backup/made/ID               a backup that the cluster has begun or finished, until it is pruned
+//! backup/made/ID/PLACE         a backup that the cluster has begun, finished or found at its first one, until it is pruned
 //! backup/at/PLACE/plan         the schedule of a location, so that all members notice if its peer is gone
 //! backup/at/PLACE/checked      the result of the last check
 //! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
@@ -56,7 +56,6 @@ pub(crate) struct Remembered(Records);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Made {
-    place: String,
     sequence: u64,
     /// `None` while it is unfinished.
     pub(crate) pins_incomplete: Option<u64>,
@@ -118,8 +117,9 @@ impl Kind {
 
 impl Remembered {
     /// The backups at a location, the oldest first.
-    pub(crate) fn made(&self, place: &str) -> Vec<(&str, Made)> {
-        let mut all = Vec::from_iter(self.below::<Made>(MADE).filter(|(_, made)| made.place == place));
+    pub(crate) fn made<'a>(&'a self, place: &str) -> Vec<(&'a str, Made)> {
+        let of_place = |(key, made): (&'a str, Made)| Some((key.strip_suffix(place)?.strip_suffix('/')?, made));
+        let mut all = Vec::from_iter(self.below(MADE).filter_map(of_place));
         all.sort_by_key(|(_, made)| made.sequence);
         all
     }
@@ -154,6 +154,12 @@ impl Remembered {
         self.get(RESTORE)
     }
 
+    /// The records of a backup. Peers can reach one location as several places.
+    fn keys_of(&self, id: &str) -> impl Iterator<Item = &String> {
+        let prefix = format!("{MADE}{id}/");
+        self.0.range(prefix.clone()..).map(|(key, _)| key).take_while(move |key| key.starts_with(&prefix))
+    }
+
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         serde_json::from_slice(self.0.get(key)?).ok()
     }
@@ -176,7 +182,7 @@ impl<M: Memory> History<M> {
         let before = self.read().await?;
         let mut backups = manifest::list(bucket).await?;
         let after = self.read().await?;
-        let is_known = |id: &str| after.0.contains_key(&format!("{MADE}{id}"));
+        let is_known = |id: &str| after.keys_of(id).next().is_some();
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
         let vanished = before
             .made(&self.place)
@@ -201,29 +207,39 @@ impl<M: Memory> History<M> {
         Ok(Survey { backups, vanished, is_ours, next_sequence })
     }
 
-    /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones.
+    /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
+    /// first one at a place, so that their loss is noticed too.
     pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
-        let made = Made { place: self.place.clone(), sequence: survey.next_sequence, pins_incomplete: None };
+        let made = Made { sequence: survey.next_sequence, pins_incomplete: None };
         if takes_over {
             self.forget(survey.vanished.iter().map(|(id, _)| id.as_str())).await?;
         }
-        let mut edits = vec![edit(format!("{MADE}{id}"), Some(made))];
+        let mut edits = vec![edit(self.key_of(id), Some(made))];
+        let remembered = self.read().await?;
+        if takes_over || remembered.last_finished(&self.place).is_none() {
+            for backup in survey.backups.iter().rev().take(MADE_MAX) {
+                let found = backup
+                    .intact_manifest()
+                    .map(|it| Made { sequence: it.sequence, pins_incomplete: Some(it.pins_incomplete) });
+                edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(made))));
+            }
+        }
         edits.push(self.vanished(if takes_over { &[] } else { &survey.vanished }));
-        let checked = self.read().await?.checked(&self.place);
+        let checked = remembered.checked(&self.place);
         edits.push(edit(key_at(&self.place, "checked"), checked.map(|it| Checked { must_heal: false, ..it })));
         self.change(edits).await.map(|()| survey.next_sequence)
     }
 
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
     pub(crate) async fn finish(&self, backup: &Backup, sequence: u64) -> Result<()> {
-        let made = Made { place: self.place.clone(), sequence, pins_incomplete: Some(backup.pins_incomplete) };
+        let made = Made { sequence, pins_incomplete: Some(backup.pins_incomplete) };
         let remembered = self.read().await?;
         let all = remembered.made(&self.place);
         let is_over = |(at, (_, made)): &(usize, &(&str, Made))| {
             made.sequence < sequence && (made.pins_incomplete.is_none() || at + MADE_MAX < all.len())
         };
-        let over = all.iter().enumerate().filter(is_over).map(|(_, (id, _))| (format!("{MADE}{id}"), None));
-        self.change([edit(format!("{MADE}{}", backup.id), Some(made))].into_iter().chain(over).collect()).await
+        let over = all.iter().enumerate().filter(is_over).map(|(_, (id, _))| (self.key_of(id), None));
+        self.change([edit(self.key_of(&backup.id), Some(made))].into_iter().chain(over).collect()).await
     }
 
     /// Call this before backups are removed.
@@ -236,7 +252,7 @@ impl<M: Memory> History<M> {
         };
         let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_these(it.damaged), ..it });
         let vanished = Some(without_these(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
-        let mut edits = Vec::from_iter(ids.iter().map(|id| (format!("{MADE}{id}"), None)));
+        let mut edits = Vec::from_iter(ids.iter().flat_map(|id| remembered.keys_of(id)).map(|key| (key.clone(), None)));
         edits.extend([edit(key_at(&self.place, "checked"), checked), edit(key_at(&self.place, "vanished"), vanished)]);
         self.change(edits).await
     }
@@ -261,6 +277,10 @@ impl<M: Memory> History<M> {
 
     pub(crate) async fn set_restorable(&self, found: Restorable) -> Result<()> {
         self.change(vec![edit(Restorable::KEY.into(), Some(found).filter(|found| found.pins > 0))]).await
+    }
+
+    fn key_of(&self, id: &str) -> String {
+        format!("{MADE}{id}/{}", self.place)
     }
 
     fn vanished(&self, all: &[(String, u64)]) -> (String, Option<Vec<u8>>) {

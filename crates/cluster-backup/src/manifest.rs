@@ -20,9 +20,10 @@ pub(crate) const STARTED: &str = "started";
 /// The beginning of the name of an empty file. The number after it orders the backups, also those without a manifest.
 const SEQUENCE: &str = "sequence-";
 
-/// The beginnings of the names of files: pins with all their content, the other pins, and records.
+/// The beginnings of the names of files: pins with all their content, the other pins, the whole versions that these replace, and records.
 pub(crate) const PINS: &str = "pins-";
 pub(crate) const INCOMPLETE: &str = "pins-incomplete-";
+pub(crate) const VERSIONS: &str = "versions-";
 pub(crate) const RECORDS: &str = "records-";
 
 const FOLDER: &str = "backups";
@@ -137,7 +138,7 @@ impl Stored {
         };
         let has_size =
             |file: &str| self.objects.get(file).map(|it| it.size) == manifest.files.get(file).map(|it| it.bytes);
-        let state = match self.files(PINS).into_iter().chain(self.files(RECORDS)).all(has_size) {
+        let state = match self.lists().all(has_size) {
             true if manifest.pins_incomplete == 0 => BackupState::Complete,
             true => BackupState::Incomplete,
             false => BackupState::Damaged,
@@ -149,6 +150,11 @@ impl Stored {
     /// Whether the content of all pins in this file had never arrived. No other pins of a complete backup lack any.
     pub(crate) fn has_only_awaited(&self, file: &str) -> bool {
         file.starts_with(INCOMPLETE) && self.intact_manifest().is_some_and(|manifest| manifest.pins_incomplete == 0)
+    }
+
+    /// The files of all kinds.
+    pub(crate) fn lists(&self) -> impl Iterator<Item = &str> {
+        [PINS, VERSIONS, RECORDS].into_iter().flat_map(|kind| self.files(kind))
     }
 
     /// The files of a kind that it has, or should have.
@@ -237,7 +243,7 @@ pub(crate) async fn list_objects(bucket: &Bucket) -> Result<BTreeMap<String, BTr
     let is_ours = |file: &str| {
         [MANIFEST, STARTED].contains(&file)
             || file.strip_prefix(SEQUENCE).is_some_and(|number| number.parse::<u32>().is_ok())
-            || [PINS, INCOMPLETE, RECORDS].into_iter().any(|kind| is_numbered(file, kind))
+            || [PINS, INCOMPLETE, VERSIONS, RECORDS].into_iter().any(|kind| is_numbered(file, kind))
     };
     let mut all = BTreeMap::<String, BTreeMap<_, _>>::new();
     for (name, listed) in bucket.list(FOLDER).await? {

@@ -39,42 +39,67 @@ impl Retention {
         &self.among(&ids(true)) | &self.among(&ids(false))
     }
 
-    /// `ids` begin with the latest.
+    /// `ids` begin with the latest. Periods go by the dates, and count a second time without the backups that are dated after the
+    /// latest. So a backup with a wrong date takes the place of no other.
     fn among<'a>(&self, ids: &[&'a str]) -> BTreeSet<&'a str> {
-        let last_of_each = |count: u32, period: fn(&str) -> String| {
-            let mut seen = BTreeSet::new();
-            ids.iter().copied().filter(move |id| seen.insert(period(id))).take(count as usize)
-        };
         // An ID begins with YYYYMMDD. The day 0 was a Thursday.
         let week =
             |id: &str| (time_of(id).unwrap_or_default().unix_secs().div_euclid(86_400) + 3).div_euclid(7).to_string();
-        last_of_each(self.last.max(1), str::to_owned)
-            .chain(last_of_each(self.daily, |id| id[..8].into()))
-            .chain(last_of_each(self.weekly, week))
-            .chain(last_of_each(self.monthly, |id| id[..6].into()))
-            .chain(last_of_each(self.yearly, |id| id[..4].into()))
-            .collect()
+        let rules: [(u32, Period); 4] = [
+            (self.daily, |id| id[..8].into()),
+            (self.weekly, week),
+            (self.monthly, |id| id[..6].into()),
+            (self.yearly, |id| id[..4].into()),
+        ];
+        let by_date = BTreeSet::from_iter(ids.iter().copied());
+        let mut kept = BTreeSet::from_iter(ids.iter().copied().take(self.last.max(1) as usize));
+        for until in [by_date.last(), ids.first()].into_iter().flatten() {
+            for (count, period) in rules {
+                let mut seen = BTreeSet::new();
+                kept.extend(by_date.range(..=*until).rev().filter(|id| seen.insert(period(id))).take(count as usize));
+            }
+        }
+        kept
     }
 }
 
-/// The backups from before a sharp shrinkage, each with the first backup that has less than half of its pins or of its content.
-/// Both must stay, so that the next prune finds the same. An incomplete backup does not stand in for a complete one.
-pub(crate) fn shrinkages<'a>(all: &[Finished<'a>]) -> Vec<[&'a str; 2]> {
-    let is_half =
-        |small: Option<u64>, large: Option<u64>| small.zip(large).is_some_and(|(a, b)| a.saturating_mul(2) < b);
-    let mut seen = BTreeSet::new();
-    let mut pairs = Vec::new();
+/// Names the period of an ID.
+type Period = fn(&str) -> String;
+
+/// The backups around each sharp shrinkage: the first that has less than half of the pins or of the content of an earlier one, that
+/// one, and the steps of the decline before it. With these, the next prune finds the same. An incomplete backup does not stand in for
+/// a complete one.
+pub(crate) fn around_shrinkages<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
+    let mut befores = BTreeSet::new();
+    let mut kept = BTreeSet::new();
     for (at, after) in all.iter().enumerate() {
-        let larger = || {
-            let is_larger =
-                |it: &&Finished| is_half(after.pins, it.pins) || is_half(after.content_bytes, it.content_bytes);
-            all[..at].iter().rev().filter(is_larger)
-        };
-        for before in larger().next().into_iter().chain(larger().find(|it| it.is_complete)) {
-            pairs.extend(seen.insert(before.id).then_some([before.id, after.id]));
+        let larger = || (0..at).rev().filter(|it| all[*it].exceeds(after, 2));
+        for before in larger().next().into_iter().chain(larger().find(|it| all[*it].is_complete)) {
+            if !befores.insert(before) {
+                continue;
+            }
+            kept.extend([all[before].id, after.id]);
+            let mut peak = &all[before];
+            for earlier in all[..before].iter().rev() {
+                if earlier.exceeds(peak, 1) {
+                    kept.insert(earlier.id);
+                    peak = earlier;
+                } else if peak.exceeds(earlier, 1) {
+                    break;
+                }
+            }
         }
     }
-    pairs
+    kept
+}
+
+impl Finished<'_> {
+    /// Whether it has more than so many times the pins or the content of another one.
+    fn exceeds(&self, other: &Self, times: u64) -> bool {
+        let is_more =
+            |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(a, b)| a > b.saturating_mul(times));
+        is_more(self.pins, other.pins) || is_more(self.content_bytes, other.content_bytes)
+    }
 }
 
 #[cfg(test)]
@@ -118,6 +143,18 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_with_a_wrong_date_takes_no_period_from_another() {
+        let retention = Retention { last: 1, yearly: 2, ..Retention::default() };
+        for days in [&[360, 700, 5][..], &[360, 700, 5, 701], &[360, 9_000, 700]] {
+            let ids = ids(days.iter().copied());
+
+            let kept = retention.kept(&Vec::from_iter(ids.iter().map(|id| complete(id))));
+
+            assert!(kept.contains(ids[0].as_str()), "{days:?}");
+        }
+    }
+
+    #[test]
     fn incomplete_backups_replace_only_each_other() {
         let ids = ids(0..6);
         let all =
@@ -130,15 +167,14 @@ mod tests {
 
     #[test]
     fn a_shrinkage_is_found_again_after_the_other_backups_are_gone() {
-        let ids = ids(0..7);
-        let with = |(id, pins): (&'_ String, u64)| (id.clone(), pins);
-        let sizes = Vec::from_iter(ids.iter().zip([100, 100, 3, 3, 3, 60, 70]).map(with));
-        let mut all = Vec::from_iter(sizes.iter().map(|(id, pins)| Finished { pins: Some(*pins), ..complete(id) }));
-        let expected = [[ids[1].as_str(), ids[2].as_str()]];
-        assert_eq!(shrinkages(&all), expected);
+        let ids = ids(0..9);
+        let sizes = ids.iter().zip([90, 100, 100, 60, 3, 3, 3, 60, 70]);
+        let mut all = Vec::from_iter(sizes.map(|(id, pins)| Finished { pins: Some(pins), ..complete(id) }));
+        let expected = BTreeSet::from_iter(ids[2..5].iter().map(String::as_str));
+        assert_eq!(around_shrinkages(&all), expected);
 
-        all.retain(|it| expected[0].contains(&it.id) || it.id == ids[6]);
+        all.retain(|it| expected.contains(it.id) || it.id == ids[8]);
 
-        assert_eq!(shrinkages(&all), expected);
+        assert_eq!(around_shrinkages(&all), expected);
     }
 }

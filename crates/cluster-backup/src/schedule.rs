@@ -130,7 +130,7 @@ impl Worker for Schedule {
         if is_current && !is_due().await? {
             return Ok(Step::Skipped);
         }
-        run_round(this, &config, &history).await
+        run_round(this, &config, &history, is_current).await
     }
 
     fn log(&self, error: &ClusterError) {
@@ -212,11 +212,12 @@ fn goes_first(own: BackupOffer, others: &[(bool, BackupOffer)]) -> bool {
     })
 }
 
-/// A prune also follows a backup that has failed, because the location can be full.
+/// A prune also follows a backup that has failed, because the location can be full; but not at a peer that lacks the records of the others.
 async fn run_round(
     this: &Arc<BackupComponent>,
     config: &BackupConfig,
     history: &History<PeerMemory>,
+    is_current: bool,
 ) -> Result<Step, ClusterError> {
     let Some(made) = carry_out(this, Task::ScheduledBackup).await.transpose() else { return Ok(Step::Skipped) };
     let mut outcome = Ok(None);
@@ -231,7 +232,7 @@ async fn run_round(
         }
     }
     let has_backups = history.read().await?.last_finished(&history.place).is_some() || history.inherited.is_some();
-    if has_backups && !config.retention().is_empty() {
+    if is_current && has_backups && !config.retention().is_empty() {
         outcome = outcome.and(carry_out(this, Task::ScheduledPrune).await);
     }
     if made?.pins_failed > 0 {
@@ -265,7 +266,10 @@ async fn carry_out(this: &Arc<BackupComponent>, task: Task) -> Result<Option<Bac
                 }
                 BackupReport::Pin { cid, error, .. } if !error.is_empty() => format!("{cid}: {error}"),
                 BackupReport::Object { name, error } => format!("{name} {error}"),
-                BackupReport::Note { text } => text,
+                BackupReport::Note { text } => {
+                    tracing::info!("backup: {text}");
+                    continue;
+                }
                 _ => continue,
             };
             logged += 1;

@@ -72,7 +72,8 @@ fn problems_at(remembered: &Remembered, place: &str, now: Timestamp) -> Vec<Stri
     let checked = remembered.checked(place).unwrap_or_default();
     if let Some(id) = checked.damaged.iter().rfind(|id| !vanished.contains(id)) {
         all.push(format!(
-            "the backups are damaged, such as {id} (run `ipfs-cluster-ctl backup` with create, then prune, then verify)"
+            "the backups are damaged, such as {id} (run `ipfs-cluster-ctl backup create`, and then `backup verify`. If that one stays \
+             damaged, restore what you need from it, delete its folder, and run `backup create --take-over`)"
         ));
     }
     if let Some(plan) = remembered.plan(place) {

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::history::{Checked, History, Memory};
 use crate::index::{self, Entry};
 use crate::job::Job;
-use crate::manifest::{self, INCOMPLETE, MANIFEST, PINS, RECORDS, Stored};
+use crate::manifest::{self, INCOMPLETE, MANIFEST, Stored};
 use crate::table::Table;
 use crate::walk::Walk;
 use crate::{pack, retired};
@@ -155,7 +155,7 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
 /// Whether a backup still has all that it had. `whole` are the pins that need no further walk.
 async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut Table) -> Result<bool> {
     let mut is_intact = job.unless_damaged(backup.check_manifest()).await?.is_some();
-    for file in backup.files(PINS).into_iter().chain(backup.files(RECORDS)) {
+    for file in backup.lists() {
         let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?;
         is_intact &= entries.is_some();
         for pin in

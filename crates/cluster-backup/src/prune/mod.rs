@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Flaw, INCOMPLETE, PINS, STARTED, Stored};
+use crate::manifest::{self, Flaw, INCOMPLETE, PINS, STARTED, Stored, VERSIONS};
 use crate::pack;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
@@ -23,8 +23,9 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Order {
     pub(crate) retention: Retention,
-    /// The schedule also keeps the backups from before a sharp shrinkage.
-    pub(crate) is_scheduled: bool,
+    /// Whether the backups around a sharp shrinkage stay too, and those whose size is unknown. Only an operator who names a number
+    /// removes them.
+    pub(crate) is_cautious: bool,
     pub(crate) is_dry_run: bool,
 }
 
@@ -32,6 +33,12 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     // The backups are listed before the packs, so that the catalog has all packs of the pins that are seen.
     let survey = history.survey(&job.bucket).await?;
     survey.check_is_ours(&job.bucket).await?;
+    if let Some((id, _)) = survey.vanished.last() {
+        return Err(Error::Invalid(format!(
+            "nothing was pruned, because the backup {id} has vanished, and its content would go too (put it back, or accept its loss \
+             with `ipfs-cluster-ctl backup create --take-over`)"
+        )));
+    }
     let all = &survey.backups;
     // Such a backup can be one that must stay.
     let is_unreadable = |backup: &&Stored| matches!(backup.manifest, Some(Err(Flaw::Unreadable(_))));
@@ -79,12 +86,19 @@ async fn retained<'a>(job: &Job, all: &'a [Stored], order: Order) -> BTreeSet<&'
     let finished = Vec::from_iter(all.iter().filter(|backup| backup.manifest.is_some()).map(describe));
     let mut kept = order.retention.kept(&finished);
     let by_age = kept.len() - Retention { last: order.retention.last, ..Retention::default() }.kept(&finished).len();
-    if by_age > 0 && !order.is_scheduled {
+    if by_age > 0 && !order.is_cautious {
         job.note(format!("backups that stay by their age: {by_age} (see backup.keep_daily and the keys after it)"))
             .await;
     }
-    for [before, after] in retention::shrinkages(&finished).into_iter().filter(|_| order.is_scheduled) {
-        kept.extend([before, after]);
+    if order.is_cautious {
+        let before = kept.len();
+        kept.extend(retention::around_shrinkages(&finished));
+        kept.extend(finished.iter().filter(|it| it.pins.is_none()).map(|it| it.id));
+        if let spared @ 1.. = kept.len() - before {
+            let reason = "the pinset has shrunk sharply after them, or their manifest is damaged";
+            job.note(format!("backups that stay because {reason}: {spared} (`backup prune --keep N` removes them)"))
+                .await;
+        }
     }
     kept
 }
@@ -107,8 +121,8 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     let mut needed = Table::new(&job.scratch)?;
     let mut whole = Table::new(&job.scratch)?;
     for backup in backups {
-        backup.check_manifest()?;
-        for file in backup.files(PINS) {
+        // If its manifest is damaged, its lists still say what can be restored.
+        for file in backup.files(PINS).into_iter().chain(backup.files(VERSIONS)) {
             let pins = backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin);
             let with_replaced =
                 |pin| replaced_by(&pin).filter(|_| file.starts_with(INCOMPLETE)).into_iter().chain([pin]);

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::manifest;
-use crate::walk::Walk;
+use crate::walk::{Walk, replaced_by};
 use cluster_component::component::Adder;
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::backup::{BackupReport, Restorable};
@@ -32,13 +32,26 @@ pub(crate) async fn run(
     }
     job.accept();
     let catalog = Catalog::load(job, Purpose::Restore).await?;
-    let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims: Claims::new(job, rpc)?, is_dry_run };
+    let restorer = Restorer {
+        job,
+        rpc,
+        adder,
+        catalog: &catalog,
+        claims: Claims::new(job, rpc)?,
+        versions: Default::default(),
+        is_dry_run,
+    };
     let restorable = RefCell::new(Restorable::default());
     let restore = async |pin: Pin| {
         let mut walk = Walk::new(&catalog, &pin);
         while walk.next_placed().await?.is_some() {}
         match walk.lack() {
-            Some(_) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {}
+            Some(_) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {
+                let has_version = replaced_by(&pin).map_or(Ok(None), |old| catalog.get(old.cid))?.is_some();
+                if has_version && !is_dry_run {
+                    restorer.refill(pin, true).await?;
+                }
+            }
             Some(lack) => job.pin_failed(&pin, format!("the backups lack its content: {lack}")).await,
             None if is_dry_run => {
                 job.count(|totals| totals.pins += 1);
@@ -48,7 +61,7 @@ pub(crate) async fn run(
                 restorable.replace(found);
                 job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
             }
-            None => restorer.refill(pin).await?,
+            None => restorer.refill(pin, false).await?,
         }
         Ok::<_, Error>(())
     };

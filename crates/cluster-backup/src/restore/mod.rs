@@ -17,7 +17,7 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, MANIFEST, PINS, Stored};
+use crate::manifest::{self, MANIFEST, PINS, Stored, VERSIONS};
 use crate::verify;
 use cluster_component::component::Adder;
 use cluster_component::rpc::Rpc;
@@ -74,7 +74,11 @@ async fn restore_pins(
 ) -> Result<()> {
     let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
-    let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, is_dry_run: order.is_dry_run };
+    let mut versions = BTreeSet::new();
+    for file in backup.files(VERSIONS) {
+        versions.extend(backup.salvage(job, file).await?.iter().filter_map(StateEntry::cid));
+    }
+    let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, versions, is_dry_run: order.is_dry_run };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
     for file in files {
@@ -139,7 +143,9 @@ fn choose<'a>(all: &'a [Stored], order: &RestoreOrder) -> Result<(&'a Stored, &'
             && order.backup.as_ref().is_none_or(|id| *id == backup.id)
             && order.at.is_none_or(|at| backup.summary().started_at <= at)
     };
-    all.iter().rposition(is_wanted).map(|at| (&all[at], &all[at + 1..])).ok_or_else(|| {
+    // A time chooses by the dates, and the default by the order.
+    let wanted = (0..all.len()).filter(|at| is_wanted(&all[*at]));
+    wanted.max_by_key(|at| order.at.map(|_| &all[*at].id)).map(|at| (&all[at], &all[at + 1..])).ok_or_else(|| {
         let id = order.backup.as_ref().map(|id| format!(" {id:?}")).unwrap_or_default();
         let time = order.at.map(|at| format!(" from {} or earlier", at.trunc_secs())).unwrap_or_default();
         Error::Invalid(format!("there is no finished backup{id}{time} (see `ipfs-cluster-ctl backup ls`)"))

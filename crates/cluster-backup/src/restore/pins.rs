@@ -16,6 +16,7 @@ use cluster_types::integrity::CheckResult;
 use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::future::try_join;
 use futures::{StreamExt, TryFutureExt, stream};
+use std::collections::BTreeSet;
 use tokio::sync::mpsc;
 
 pub(super) struct Restorer<'a> {
@@ -24,6 +25,8 @@ pub(super) struct Restorer<'a> {
     pub(super) adder: &'a dyn Adder,
     pub(super) catalog: &'a Catalog,
     pub(super) claims: Claims,
+    /// The replaced versions that the backup had whole.
+    pub(super) versions: BTreeSet<Cid>,
     pub(super) is_dry_run: bool,
 }
 
@@ -55,7 +58,8 @@ impl Restorer<'_> {
     }
 
     /// Sends the content of a pin of the cluster to its holders, unless one has it. The result is as for a restore.
-    pub(super) async fn refill(&self, pin: Pin) -> Result<()> {
+    /// `is_awaited`: its content has never arrived, and only the version that it replaces is expected.
+    pub(super) async fn refill(&self, pin: Pin, is_awaited: bool) -> Result<()> {
         let outcome = async {
             match self.holders(&Requests::shared(pin.clone()), &pin).await? {
                 (_, true) => Ok(Outcome::Unchanged),
@@ -65,7 +69,10 @@ impl Restorer<'_> {
                 (holders, false) => self.store(&pin, holders, Vec::new(), true).await,
             }
         };
-        let outcome = outcome.await;
+        let outcome = match outcome.await {
+            Ok(Outcome::Lacking(_)) if is_awaited => Ok(Outcome::Restored),
+            outcome => outcome,
+        };
         self.report(pin, outcome).await
     }
 
@@ -226,7 +233,7 @@ impl Restorer<'_> {
     /// Sends the version that a pin without content replaces, if the backup has it. Returns it, and what it lacks.
     async fn send_replaced(&self, pin: &Pin, ingest: &mut dyn Ingest) -> Result<Option<(Pin, Option<String>)>> {
         let Some(old) = replaced_by(pin) else { return Ok(None) };
-        if self.catalog.get(old.cid)?.is_none() {
+        if self.catalog.get(old.cid)?.is_none() && !self.versions.contains(&old.cid) {
             return Ok(None);
         }
         let mut reader = Reader::new(self.job, self.catalog, &old);

@@ -3,7 +3,7 @@
 //! that only tries a restore must not call the webhooks of another one.
 
 use crate::config::SETTING;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::manifest::{RECORDS, Stored};
 use cluster_component::config::Settings;
@@ -28,8 +28,12 @@ pub(super) async fn restore(
     if is_search && !order.adds_users && !options.adds_settings {
         return Ok(());
     }
-    let Some(saved) = read(job, backup).await? else { return Ok(()) };
     let existing = rpc.call::<Accounts::Records>(Target::Local, String::new()).await?;
+    let Some(saved) = read(job, backup).await? else {
+        let error = "no pin was restored, because the users of this backup cannot be, and everybody could read the pins: first add an \
+                     admin with `ipfs-cluster-ctl user add`, or restore an earlier backup";
+        return if existing.contains_key(HAS_USERS) { Ok(()) } else { Err(Error::Invalid(error.into())) };
+    };
     let mut settings = missing_settings(&saved, &existing);
     if !settings.is_empty() {
         let count = settings.len();

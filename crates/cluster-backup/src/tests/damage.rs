@@ -2,6 +2,7 @@
 
 use super::world::{AWAITED, World, block, pin};
 use crate::manifest::{self, MANIFEST, STARTED};
+use crate::retention::Retention;
 use crate::{index, pack, verify};
 use cluster_types::backup::BackupState::{Complete, Damaged, Incomplete};
 
@@ -69,7 +70,11 @@ async fn a_prune_removes_nothing_if_a_backup_that_stays_is_damaged() {
     let id = whole.create(1).await.unwrap().id;
     let objects = [whole.names("backups").await, whole.names(pack::FOLDER).await].concat();
     for name in objects.iter().filter(|name| {
-        name.contains(&id) && !name.ends_with(STARTED) && !name.contains("records") && !name.contains("sequence")
+        name.contains(&id)
+            && !name.ends_with(STARTED)
+            && !name.ends_with(MANIFEST)
+            && !name.contains("records")
+            && !name.contains("sequence")
     }) {
         let world = whole.fork();
         world.change(name, |bytes| if name.ends_with(".car") { bytes.truncate(70) } else { bytes[0] ^= 1 }).await;
@@ -218,4 +223,33 @@ async fn an_encrypted_location_shows_no_cid_and_needs_its_key() {
         }
     }
     assert_eq!(world.read_back().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_with_a_damaged_manifest_keeps_its_content_and_stops_no_prune() {
+    let world = backed_up().await;
+    let damaged = world.finished().await.remove(0);
+    world.set(&[5, 6, 7, 8]);
+    world.create(1).await.unwrap();
+    let last = world.create(1).await.unwrap().id;
+    world.change(&manifest::path(&damaged, MANIFEST), |bytes| bytes[0] ^= 1).await;
+
+    world.prune_by(1, Retention { last: 1, ..Retention::default() }, true).await.unwrap();
+
+    assert_eq!((world.finished().await, world.read_back().await), (vec![damaged, last], 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_has_lost_a_replaced_version_is_damaged() {
+    let world = World::with(&[1]);
+    let mut new = pin(AWAITED[0]);
+    new.options.pin_update = Some(pin(1).cid);
+    *world.pins.borrow_mut() = vec![new];
+    world.create(1).await.unwrap();
+
+    for name in [world.names(pack::FOLDER).await, world.names(index::FOLDER).await].concat() {
+        world.bucket(0).delete(&name).await.unwrap();
+    }
+
+    assert_eq!(world.verify().await.1, [Damaged]);
 }

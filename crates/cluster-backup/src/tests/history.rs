@@ -116,3 +116,20 @@ async fn a_location_of_version_1_is_continued_by_its_peer_without_another_upload
     assert_eq!((second.uploaded_bytes, upgraded.finished().await), (0, vec![first.id, second.id]));
     assert_eq!(upgraded.read_back().await, 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_pruned_while_a_backup_has_vanished_also_one_of_a_former_owner() {
+    let former = World::with(&[1]);
+    let id = former.create(1).await.unwrap().id;
+    let world = former.stranger();
+    world.set(&[2]);
+    world.take_over().await.unwrap();
+    for name in world.names("backups").await.iter().filter(|name| name.contains(&id)) {
+        world.bucket(0).delete(name).await.unwrap();
+    }
+    let before = objects(&world).await;
+
+    assert!(world.prune(1).await.unwrap_err().to_string().contains("has vanished"));
+
+    assert_eq!(objects(&world).await, before);
+}

@@ -157,8 +157,8 @@ impl World {
         self.prune_by(millis, Retention { last: 1, ..Retention::default() }, false).await
     }
 
-    pub(super) async fn prune_by(&self, millis: u64, retention: Retention, is_scheduled: bool) -> Result<()> {
-        prune::run(&self.job(millis).0, &self.history(), prune::Order { retention, is_scheduled, is_dry_run: false })
+    pub(super) async fn prune_by(&self, millis: u64, retention: Retention, is_cautious: bool) -> Result<()> {
+        prune::run(&self.job(millis).0, &self.history(), prune::Order { retention, is_cautious, is_dry_run: false })
             .await
     }
 

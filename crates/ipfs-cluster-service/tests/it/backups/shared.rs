@@ -99,10 +99,12 @@ fn proc_only_an_unchanged_encrypted_backup_brings_users_and_secrets() {
     let manifest = backup.path().join("manifest.json");
     let text = fs::read_to_string(&manifest).expect("read");
     fs::write(&manifest, text.replace(r#""pins": 1"#, r#""pins": 2"#)).expect("written");
-    assert!(new.ctl(3, "backup restore --settings").contains("Users: 0 restored"));
-    new.compare(&files);
+    let refused = new.peers[0].ctl(&["backup", "restore", "--settings"]);
+    assert!(refused.code != 0 && format!("{refused:?}").contains("first add an admin"), "{refused:?}");
+    assert_eq!(new.ctl(0, "pin ls"), "");
     fs::write(&manifest, text).expect("written");
     assert!(new.ctl(0, "backup restore --settings").contains("Users: 1 restored"));
     assert_eq!(settings(&new), [true, true]);
     expect(2, new.peers[0].ctl(&["pin", "ls"]));
+    files.iter().for_each(|(path, bytes)| assert!(crate::embedded::get(&new.peers[0], path) == *bytes, "{path}"));
 }
