@@ -9,7 +9,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Targ
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::replaced;
 use cluster_types::health::PinsetState;
-use cluster_types::{Cid, GlobalRepoGc, PeerId, RepoGc, Timestamp, TrackerStatus, Waiting};
+use cluster_types::{Cid, GlobalRepoGc, PeerId, PinType, RepoGc, Timestamp, TrackerStatus, Waiting};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
@@ -120,7 +120,8 @@ impl MainCluster {
         Ok(blocking(|| former::forget(store))?)
     }
 
-    /// Some of the copies from before a cleanup or an import, if the pinset lacks their pins and may not be back yet.
+    /// Some of the copies from before a cleanup or an import, if the pinset lacks their pins and may not be back yet. They can
+    /// also be the only copies of sharded content, in another form.
     pub(super) async fn former_copies(&self) -> Result<Vec<Cid>, ClusterError> {
         let store = &*self.parts.store;
         let Some(since) = blocking(|| former::since(store))? else { return Ok(Vec::new()) };
@@ -128,9 +129,11 @@ impl MainCluster {
         loop {
             let mut cids = blocking(|| former::page(store, List::Held, after.as_ref()))?;
             after = cids.last().copied();
-            blocking(|| cids.retain(|cid| self.state.contains(cid) != Ok(true)));
+            blocking(|| cids.retain(|cid| !matches!(self.state.get(cid), Ok(Some(pin)) if pin.kind != PinType::Meta)));
             if after.is_none() || !cids.is_empty() {
-                return Ok(if self.is_former_pinset_back(since).await? { Vec::new() } else { cids });
+                let can_go = cids.is_empty()
+                    || self.is_former_pinset_back(since).await? && self.parts_without_copy().await?.is_empty();
+                return Ok(if can_go { Vec::new() } else { cids });
             }
         }
     }

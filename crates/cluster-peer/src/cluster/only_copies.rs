@@ -119,8 +119,8 @@ impl MainCluster {
                               that they replace: if the rest is lost, pin those versions again, and unpin them";
         const UPLOADED: &str =
             "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
-        const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back: start \
-                              all earlier members, or remove them";
+        const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back, or sharded \
+                              content has no copy: start all earlier members or remove them, and see `ipfs-cluster-ctl health`";
         const UNPINNED: &str =
             "they belong to sharded content, and have lost their pins: see `ipfs-cluster-ctl health`";
         if self.lacks_pinset() {

@@ -335,6 +335,31 @@ fn a_peer_is_not_drained_while_it_has_a_shard_that_has_lost_its_pin() {
 }
 
 #[test]
+fn a_whole_copy_from_before_an_import_holds_up_a_drain_while_the_shards_have_no_copy() {
+    let mut cluster = Cluster::of(2, &setup(1, 1));
+    let whole = cluster.pin_at(0, 1, cluster.id(0));
+    cluster.run(10);
+    let list = super::cluster::cid(2);
+    cluster.peers.iter().for_each(|peer| drop(peer.daemon.world().unpinnable.insert(list, "not found".into())));
+    let root =
+        Pin { timestamp: whole.timestamp, ..cluster_core::pinset::sharded::root(whole.cid, list, &whole.options) };
+    let earlier = cluster.peers[0].export();
+    cluster.change(0, Peer::stop);
+    let consensus = cluster.peers[1].consensus();
+    cluster.ask(1, |_| async move { consensus.log_pin(root).await }).expect("logged");
+    let export = cluster.peers[1].export();
+    cluster.change(0, |peer, ground| peer.import(&export, &earlier, ground));
+    cluster.change(0, Peer::start);
+    cluster.run(120);
+
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(120);
+
+    let waiting = cluster.ask(0, |c| async move { c.drain(None).await }).expect("asked").waiting;
+    assert!(waiting.iter().any(|why| why.example == whole.cid && why.reason.contains("state import")), "{waiting:?}");
+}
+
+#[test]
 fn shards_follow_their_root_also_if_its_list_is_lost() {
     let world = Sharded::with(&[1]);
     let list = *world.parts(1).last().expect("a list");
