@@ -208,7 +208,8 @@ impl BackupComponent {
     async fn run_job(&self, config: &BackupConfig, task: &Task, reports: &Reports, turn: OwnedSemaphorePermit) {
         let history = self.history(config);
         let ended = self.carry_out(config, &history, task, reports).await;
-        if let Some((kind, name)) = task.job_kind().and_then(remembered_as) {
+        let is_mistake = matches!((task, &ended), (Task::Ordered(BackupOrder::Verify, _), Err(Error::Invalid(_))));
+        if let Some((kind, name)) = task.job_kind().and_then(remembered_as).filter(|_| !is_mistake) {
             let failure =
                 ended.as_ref().err().map(|error| format!("the last {name} has failed: {error} (at {})", history.me));
             if let Err(error) = history.set_failure(kind, failure).await {

@@ -125,12 +125,12 @@ impl Worker for Schedule {
         if !is_due().await? || !is_my_turn(this, &history.place).await? {
             return Ok(Step::Skipped);
         }
-        // Another member can just have finished. If this fails, so does the backup, which reports it.
-        let is_current = this.parts.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await.is_ok();
-        if is_current && !is_due().await? {
+        // Another member can just have finished. A peer that is cut off records no failure, which would outlast the partition.
+        this.parts.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
+        if !is_due().await? {
             return Ok(Step::Skipped);
         }
-        run_round(this, &config, &history, is_current).await
+        run_round(this, &config, &history).await
     }
 
     fn log(&self, error: &ClusterError) {
@@ -212,12 +212,11 @@ fn goes_first(own: BackupOffer, others: &[(bool, BackupOffer)]) -> bool {
     })
 }
 
-/// A prune also follows a backup that has failed, because the location can be full; but not at a peer that lacks the records of the others.
+/// A prune also follows a backup that has failed, because the location can be full.
 async fn run_round(
     this: &Arc<BackupComponent>,
     config: &BackupConfig,
     history: &History<PeerMemory>,
-    is_current: bool,
 ) -> Result<Step, ClusterError> {
     let Some(made) = carry_out(this, Task::ScheduledBackup).await.transpose() else { return Ok(Step::Skipped) };
     let mut outcome = Ok(None);
@@ -232,7 +231,7 @@ async fn run_round(
         }
     }
     let has_backups = history.read().await?.last_finished(&history.place).is_some() || history.inherited.is_some();
-    if is_current && has_backups && !config.retention().is_empty() {
+    if has_backups && !config.retention().is_empty() {
         outcome = outcome.and(carry_out(this, Task::ScheduledPrune).await);
     }
     if made?.pins_failed > 0 {
