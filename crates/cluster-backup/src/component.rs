@@ -4,31 +4,32 @@ use crate::config::{BackupConfig, Location, SETTING};
 use crate::error::{Error, Result};
 use crate::history::{History, Kind};
 use crate::job::{Job, Reports};
+use crate::location::{self, Locations};
 use crate::memory::PeerMemory;
 use crate::retention::Retention;
 use crate::source::Members;
 use crate::status::{self, INHERITED, Inherited};
-use crate::{create, listed, location, prune, restore, schedule, verify};
+use crate::{create, listed, nodes, prune, restore, schedule, verify};
 use async_trait::async_trait;
 use cluster_component::component::{Adder, Backups, Component, Started};
 use cluster_component::config::{Live, Settings};
 use cluster_component::errors::{ClusterError, StartError};
-use cluster_component::ports::Clock;
+use cluster_component::ipfs_node::IpfsNode;
+use cluster_component::ports::{Clock, Entropy};
 use cluster_component::rpc::{Caller, Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_types::Timestamp;
 use cluster_types::backup::{
-    BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, BackupTotals, RestoreOrder,
+    BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, BackupTotals, NodeState, RestoreOrder,
 };
 use cluster_types::job::JobKind;
 use cluster_types::store::Datastore;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// A job waits for its reader beyond so many reports.
@@ -47,10 +48,16 @@ pub struct Parts {
     pub rpc: Rpc,
     /// Stores and pins what is restored.
     pub adder: Arc<dyn Adder>,
+    /// The embedded node, if the peer has one.
+    pub node: Option<Arc<dyn IpfsNode>>,
+    /// Opens the location.
+    pub locations: Locations,
     /// The datastore of the peer.
     pub store: Arc<dyn Datastore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// For the names of backups.
+    pub entropy: Arc<dyn Entropy>,
     /// The settings of the cluster.
     pub settings: Settings,
     /// A follower has no records, and makes backups for itself.
@@ -155,7 +162,7 @@ impl BackupComponent {
         } else if self.jobs.available_permits() == 0 {
             BackupOffer::Busy
         } else if config.interval.0 == 0
-            || blocking(|| location::open(&config).is_err())
+            || blocking(|| self.parts.locations.open(&config).is_err())
             || self.parts.rpc.call::<Cluster::HasPinset>(Target::Local, ()).await.is_err()
         {
             BackupOffer::Unable
@@ -181,18 +188,16 @@ impl BackupComponent {
         let (tx, mut rx) = mpsc::channel(REPORTS_AHEAD);
         let listed = task.job_kind().map(|kind| tasks.jobs().begin(self.parts.rpc.me(), kind, &self.parts.clock));
         let stopping = tasks.stopping();
-        let job = move || {
+        let job = move || async move {
             // A job can be dropped at any point, so both reasons to end come before it.
-            Handle::current().block_on(async {
-                tokio::select! {
-                    biased;
-                    () = stopping.cancelled() => drop(tx.try_send(Err(ClusterError::Shutdown.into()))),
-                    () = tx.closed() => {}
-                    () = self.run_job(&config, &task, &tx, turn) => {}
-                }
-            });
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => drop(tx.try_send(Err(ClusterError::Shutdown.into()))),
+                () = tx.closed() => {}
+                () = self.run_job(&config, &task, &tx, turn) => {}
+            }
         };
-        tasks.clone().spawn("backup", async move { tasks.run_blocking(job).await.unwrap_or_default() });
+        tasks.spawn_local("backup", move || job().boxed_local());
         let reports = stream::poll_fn(move |cx| rx.poll_recv(cx)).boxed();
         let (shown, reports) = match listed {
             Some(job) => {
@@ -227,12 +232,14 @@ impl BackupComponent {
         task: &Task,
         reports: &Reports,
     ) -> Result<BackupTotals> {
-        let job = Job::new(location::open(config)?, self.parts.scratch.clone(), self.now(), reports.clone());
+        let Parts { locations, scratch, clock, entropy, .. } = &self.parts;
+        let ports = (Arc::clone(clock), Arc::clone(entropy));
+        let job = Job::new(locations.open(config)?, scratch.clone(), self.now(), ports, reports.clone());
         // The work comes first, because only it can end.
         tokio::select! {
             biased;
             done = Box::pin(self.work(&job, config, history, task)) => done.map(|()| job.totals()),
-            never = job.report_progress(&*self.parts.clock) => match never {},
+            never = job.report_progress() => match never {},
         }
     }
 
@@ -263,6 +270,18 @@ impl BackupComponent {
             Task::ScheduledPrune => {
                 let order = prune::Order { retention: retention(config, None)?, is_cautious: true, is_dry_run: false };
                 prune::run(job, history, order).await
+            }
+            Task::Ordered(BackupOrder::Restore(order), options @ BackupOptions { only_node: Some(peer), .. }) => {
+                let RestoreOrder { backup, at, is_dry_run, .. } = (**order).clone();
+                let is_plain = **order == RestoreOrder { backup, at, is_dry_run, ..RestoreOrder::default() };
+                if !is_plain || options.adds_settings || options.only_lost {
+                    return Err(Error::Invalid(
+                        "--node restores no pins, users or settings: remove those options".into(),
+                    ));
+                }
+                let no_node = "this peer has no embedded node (send the command to one that has)";
+                let node = self.parts.node.as_deref().ok_or_else(|| Error::Invalid(no_node.into()))?;
+                restore::node::run(job, history, (node, &*self.parts.adder), order, *peer).await
             }
             Task::Ordered(BackupOrder::Restore(order), options) if options.only_lost => {
                 let is_dry_run = order.is_dry_run;
@@ -295,7 +314,7 @@ impl BackupComponent {
         if history.inherited.is_some() || history.read().await?.last_finished(&history.place).is_some() {
             location::check_is_mounted(config)?;
         }
-        let members = Members::new(rpc.clone(), job.started_at).with_settings(self.parts.settings.clone());
+        let members = Members::new(rpc.clone(), job).with_settings(self.parts.settings.clone());
         let backup = create::run(job, history, &members, takes_over).await?;
         tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
         Ok(())
@@ -362,5 +381,9 @@ impl Backups for BackupComponent {
 
     async fn offer(&self, place: &str) -> BackupOffer {
         self.offer_for(place).await
+    }
+
+    async fn node_state(&self, key_name: &str) -> NodeState {
+        nodes::own_state(self.parts.node.as_deref(), &self.config.get(), key_name).await
     }
 }

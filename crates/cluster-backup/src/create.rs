@@ -3,16 +3,17 @@
 
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
-use crate::history::{History, Memory};
+use crate::history::{History, Kind, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, PINS, RECORDS, Stored, VERSIONS};
+use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, NODES, NODES_INCOMPLETE, PINS, RECORDS, Stored, VERSIONS};
+use crate::nodes::{self, Gathered};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
 use crate::walk::{Walk, lacks_both, replaced_by};
 use cluster_types::backup::{Backup, BackupReport};
-use cluster_types::{Cid, Pin, PinType, StateEntry};
+use cluster_types::{Cid, PeerId, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -42,6 +43,8 @@ struct Creation<'a, S> {
     whole: Spool,
     incomplete: Spool,
     versions: Spool,
+    nodes: Spool,
+    nodes_incomplete: Spool,
     /// A pin whose content was gone before it could be saved.
     left_out: Cell<Option<Pin>>,
 }
@@ -53,7 +56,7 @@ pub(crate) async fn run(
     source: &impl Source,
     takes_over: bool,
 ) -> Result<Backup> {
-    let id = manifest::new_id(job.started_at);
+    let id = job.new_id();
     let survey = history.survey(&job.bucket).await?;
     if !takes_over {
         survey.check_is_ours(&job.bucket).await?;
@@ -79,14 +82,27 @@ pub(crate) async fn run(
         whole: Spool::new(job)?,
         incomplete: Spool::new(job)?,
         versions: Spool::new(job)?,
+        nodes: Spool::new(job)?,
+        nodes_incomplete: Spool::new(job)?,
         left_out: Cell::default(),
     };
-    packing(job, &id, &this.catalog, async |packer| this.save_all(packer, pins, listed).await).await?;
+    let save = async |packer: &Packer<'_>| {
+        this.save_all(packer, pins, listed).await?;
+        let nodes = nodes::gather(job, history, source, &survey.backups).await?;
+        this.save_nodes(packer, &nodes).await?;
+        Ok(nodes.failure)
+    };
+    let failure_of_nodes = packing(job, &id, &this.catalog, save).await?;
 
     let mut files = BTreeMap::new();
-    for (kind, lines) in
-        [(PINS, this.whole), (INCOMPLETE, this.incomplete), (VERSIONS, this.versions), (RECORDS, records)]
-    {
+    for (kind, lines) in [
+        (PINS, this.whole),
+        (INCOMPLETE, this.incomplete),
+        (VERSIONS, this.versions),
+        (NODES, this.nodes),
+        (NODES_INCOMPLETE, this.nodes_incomplete),
+        (RECORDS, records),
+    ] {
         files.extend(upload(job, &id, kind, lines).await?);
     }
     if let Err(error) = retired::check(&job.bucket, &this.catalog.needed()).await {
@@ -106,6 +122,7 @@ pub(crate) async fn run(
         ..Manifest::default()
     };
     let backup = manifest::finish(&job.bucket, &id, manifest).await?;
+    history.set_failure(Kind::Nodes, failure_of_nodes).await?;
     history.finish(&backup, sequence).await?;
     job.report(BackupReport::Backup(backup.clone())).await;
     Ok(backup)
@@ -196,6 +213,39 @@ impl<S: Source> Creation<'_, S> {
             }
         }
         Ok(())
+    }
+
+    async fn save_nodes(&self, packer: &Packer<'_>, gathered: &Gathered) -> Result<()> {
+        for (peer, node) in &gathered.nodes {
+            node.keys_entry(*peer).iter().try_for_each(|entry| self.nodes.add(entry))?;
+            let Some(root) = node.files else { continue };
+            let (pin, lack) = self.save_files(packer, *peer, root).await?;
+            if lack.is_some() { &self.nodes_incomplete } else { &self.nodes }.add(&StateEntry::Pin(pin.clone()))?;
+            let Some(lack) = lack else { continue };
+            if gathered.carried_files.contains(peer) {
+                self.job.note(format!("the {} lack content: {lack}", pin.options.name)).await;
+            } else {
+                let advice = "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`";
+                self.job.pin_failed(&pin, format!("{lack} ({advice})")).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what was saved of a file system, and what that lacks. If it has changed meanwhile, old blocks can have been collected.
+    async fn save_files(&self, packer: &Packer<'_>, peer: PeerId, root: Cid) -> Result<(Pin, Option<String>)> {
+        let mut pin = nodes::files_pin(peer, root);
+        let mut lack = self.save_content(packer, &pin).await?;
+        for _ in 1..READINGS_MAX {
+            if lack.is_none() {
+                break;
+            }
+            let current = self.source.node_state(peer, "").await.ok().and_then(|state| state.files.ok()?);
+            let Some(root) = current.filter(|root| *root != pin.cid) else { break };
+            pin.cid = root;
+            lack = self.save_content(packer, &pin).await?;
+        }
+        Ok((pin, lack))
     }
 
     /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.

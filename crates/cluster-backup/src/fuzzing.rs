@@ -3,7 +3,7 @@
 use crate::encryption::Key;
 use crate::location::profile;
 use crate::manifest::{self, Checksum, Manifest};
-use crate::{index, pack};
+use crate::{index, nodes, pack};
 use bytes::Bytes;
 use cluster_types::{Cid, Pin, StateEntry};
 use std::sync::LazyLock;
@@ -58,7 +58,7 @@ pub fn check(input: &[u8]) {
     let _any = (
         Manifest::parse(input, "", None),
         Key::parse(&text).is_some(),
-        manifest::parse_line(input),
+        nodes::parse(manifest::parse_line(input)).len(),
         pack::job_of(&text),
         profile::section(&text, "default"),
     );

@@ -4,7 +4,8 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
-use cluster_component::ports::{Clock, sleep};
+use crate::manifest;
+use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::RpcError;
 use cluster_types::backup::{BackupReport, BackupTotals};
 use cluster_types::{Pin, Timestamp};
@@ -12,6 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -27,6 +29,8 @@ pub(crate) struct Job {
     pub(crate) bucket: Bucket,
     pub(crate) scratch: PathBuf,
     pub(crate) started_at: Timestamp,
+    pub(crate) clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
     reports: Reports,
     is_accepted: Cell<bool>,
     totals: Cell<BackupTotals>,
@@ -36,17 +40,30 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    pub(crate) fn new(bucket: Bucket, scratch: PathBuf, started_at: Timestamp, reports: Reports) -> Self {
+    pub(crate) fn new(
+        bucket: Bucket,
+        scratch: PathBuf,
+        started_at: Timestamp,
+        (clock, entropy): (Arc<dyn Clock>, Arc<dyn Entropy>),
+        reports: Reports,
+    ) -> Self {
         Self {
             bucket,
             scratch,
             started_at,
+            clock,
+            entropy,
             reports,
             is_accepted: Cell::new(false),
             totals: Cell::default(),
             expected_pins: Cell::default(),
             damaged: RefCell::default(),
         }
+    }
+
+    /// A name for a backup, or for the packs of a round of a prune.
+    pub(crate) fn new_id(&self) -> String {
+        manifest::new_id(self.started_at, self.entropy.next_u64() as u32)
     }
 
     /// Notes that the order is valid. Until then, a job must report nothing: the first report makes the REST API respond
@@ -56,7 +73,8 @@ impl Job {
     }
 
     /// Reports the totals regularly, once the order is [accepted](Self::accept).
-    pub(crate) async fn report_progress(&self, clock: &dyn Clock) -> Infallible {
+    pub(crate) async fn report_progress(&self) -> Infallible {
+        let clock = &*self.clock;
         let begun = clock.now().mono;
         let mut pins = 0;
         loop {

@@ -2,7 +2,8 @@
 //! files. `docs/design/backups.md` has the format and the invariants.
 //!
 //! Reading order: the format (`pack`, `index`, `manifest`, `encryption`); `catalog` (where each block is) and `walk` (which
-//! blocks a pin needs); `history` (what the cluster remembers); the jobs (`create`, `restore`, `verify`, `prune` with
+//! blocks a pin needs); `history` (what the cluster remembers); `nodes` (keys and files of single peers);
+//! the jobs (`create`, `restore`, `verify`, `prune` with
 //! `retention`), and `retired` (why they can run at the same time); `component` and `schedule`, which start them, and `status`.
 //! `location` opens the `bucket`, and `link` retries its requests.
 
@@ -23,6 +24,7 @@ mod listed;
 mod location;
 mod manifest;
 mod memory;
+mod nodes;
 mod pack;
 mod packer;
 mod prune;
@@ -40,3 +42,4 @@ mod walk;
 
 pub use component::{BackupComponent, Parts};
 pub use config::BackupConfig;
+pub use location::Locations;

@@ -25,6 +25,9 @@ pub(crate) const PINS: &str = "pins-";
 pub(crate) const INCOMPLETE: &str = "pins-incomplete-";
 pub(crate) const VERSIONS: &str = "versions-";
 pub(crate) const RECORDS: &str = "records-";
+/// The same for what [`nodes`](crate::nodes) have: keys and whole file systems, and the other file systems.
+pub(crate) const NODES: &str = "nodes-";
+pub(crate) const NODES_INCOMPLETE: &str = "nodes-incomplete-";
 
 const FOLDER: &str = "backups";
 
@@ -154,7 +157,7 @@ impl Stored {
 
     /// The files of all kinds.
     pub(crate) fn lists(&self) -> impl Iterator<Item = &str> {
-        [PINS, VERSIONS, RECORDS].into_iter().flat_map(|kind| self.files(kind))
+        [PINS, VERSIONS, NODES, RECORDS].into_iter().flat_map(|kind| self.files(kind))
     }
 
     /// The files of a kind that it has, or should have.
@@ -212,6 +215,16 @@ impl Stored {
     }
 }
 
+/// Whether a file names content that a prune must keep.
+pub(crate) fn has_roots(file: &str) -> bool {
+    [PINS, VERSIONS, NODES].into_iter().any(|kind| file.starts_with(kind))
+}
+
+/// Whether the backup has never had all of that content.
+pub(crate) fn lacks_content(file: &str) -> bool {
+    [INCOMPLETE, NODES_INCOMPLETE].into_iter().any(|kind| file.starts_with(kind))
+}
+
 pub(crate) fn parse_line(line: &[u8]) -> Option<StateEntry> {
     StateEntry::record_from_json(line).or_else(|| serde_json::from_slice(line).ok())
 }
@@ -221,9 +234,9 @@ pub(crate) fn path(id: &str, file: &str) -> String {
 }
 
 /// An ID such as `20301231T180000.000Z-1a2b3c4d`.
-pub(crate) fn new_id(now: Timestamp) -> String {
+pub(crate) fn new_id(now: Timestamp, random: u32) -> String {
     let seconds = now.trunc_secs().to_string().replace(['-', ':', 'Z'], "");
-    format!("{seconds}.{:03}Z-{:08x}", now.subsec_nanos() / 1_000_000, rand::random::<u32>())
+    format!("{seconds}.{:03}Z-{random:08x}", now.subsec_nanos() / 1_000_000)
 }
 
 /// The time in an ID. `None` if this is no ID.
@@ -243,7 +256,9 @@ pub(crate) async fn list_objects(bucket: &Bucket) -> Result<BTreeMap<String, BTr
     let is_ours = |file: &str| {
         [MANIFEST, STARTED].contains(&file)
             || file.strip_prefix(SEQUENCE).is_some_and(|number| number.parse::<u32>().is_ok())
-            || [PINS, INCOMPLETE, VERSIONS, RECORDS].into_iter().any(|kind| is_numbered(file, kind))
+            || [PINS, INCOMPLETE, VERSIONS, NODES, NODES_INCOMPLETE, RECORDS]
+                .into_iter()
+                .any(|kind| is_numbered(file, kind))
     };
     let mut all = BTreeMap::<String, BTreeMap<_, _>>::new();
     for (name, listed) in bucket.list(FOLDER).await? {

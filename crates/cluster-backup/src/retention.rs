@@ -109,7 +109,7 @@ mod tests {
     use cluster_types::Timestamp;
 
     fn ids(days: impl IntoIterator<Item = i64>) -> Vec<String> {
-        days.into_iter().map(|day| new_id(Timestamp::from_unix(day * 86_400, 0))).collect()
+        days.into_iter().map(|day| new_id(Timestamp::from_unix(day * 86_400, 0), rand::random())).collect()
     }
 
     fn complete(id: &str) -> Finished<'_> {

@@ -3,21 +3,24 @@
 
 use crate::error::Result;
 use crate::history;
+use crate::job::Job;
 use crate::pack::BLOCK_BYTES_MAX;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::config::Settings;
+use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{
-    Accounts, Cluster, Consensus, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target,
+    Accounts, Backups, Cluster, Consensus, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target,
 };
 use cluster_types::account::Records;
+use cluster_types::backup::NodeState;
 use cluster_types::integrity::ConfirmRequest;
-use cluster_types::{Block, Cid, PeerId, Pin, StateEntry, Timestamp};
+use cluster_types::{Block, Cid, PeerId, Pin, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// How long a peer can take for a batch of blocks. That is 8 MiB with the default chunker.
 const BATCH_WITHIN: Duration = Duration::from_secs(300);
@@ -25,6 +28,9 @@ const BATCH_WITHIN: Duration = Duration::from_secs(300);
 /// How long this peer's node can search for a block.
 const FETCHED_WITHIN: Duration = Duration::from_secs(60);
 const FETCHED_AT_ONCE: usize = 8;
+
+/// How long a peer can take to read the keys of its node.
+const NODE_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) trait Source {
     fn export(&self) -> PageStream<StateEntry, RpcError>;
@@ -42,6 +48,12 @@ pub(crate) trait Source {
 
     /// Reads blocks of a pin.
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found>;
+
+    /// This peer and the trusted members.
+    async fn members(&self) -> Result<Vec<PeerId>>;
+
+    /// `key_name` is empty if the backup is not encrypted.
+    async fn node_state(&self, peer: PeerId, key_name: &str) -> Result<NodeState, RpcError>;
 }
 
 /// Blocks whose hashes were checked.
@@ -54,6 +66,7 @@ pub(crate) struct Found {
 
 pub(crate) struct Members {
     rpc: Rpc,
+    clock: Arc<dyn Clock>,
     /// Knows which settings have secrets. By default, all do.
     settings: Settings,
     /// A holder checks a copy once for this number.
@@ -79,9 +92,9 @@ impl Found {
 }
 
 impl Members {
-    pub(crate) fn new(rpc: Rpc, started_at: Timestamp) -> Self {
-        let occasion = started_at.unix_nanos().cast_unsigned();
-        Self { rpc, settings: Settings::default(), occasion, failed: RefCell::default() }
+    pub(crate) fn new(rpc: Rpc, job: &Job) -> Self {
+        let occasion = job.started_at.unix_nanos().cast_unsigned();
+        Self { rpc, clock: Arc::clone(&job.clock), settings: Settings::default(), occasion, failed: RefCell::default() }
     }
 
     pub(crate) fn with_settings(self, settings: Settings) -> Self {
@@ -121,7 +134,12 @@ impl Members {
             }
             Ok(())
         };
-        timeout(BATCH_WITHIN, read).await.unwrap_or_else(|_| Err(RpcError::new(RpcErrorKind::Unreachable, "timed out")))
+        self.within(BATCH_WITHIN, read).await
+    }
+
+    async fn within<T>(&self, time: Duration, call: impl Future<Output = Result<T, RpcError>>) -> Result<T, RpcError> {
+        let timed_out = || Err(RpcError::new(RpcErrorKind::Unreachable, "timed out"));
+        in_time(&*self.clock, time, call).await.unwrap_or_else(timed_out)
     }
 
     /// Makes a holder that has not sent a block check its copy in the background, so that it reports and repairs the damage.
@@ -134,11 +152,11 @@ impl Members {
     /// Has this peer's node fetch the blocks. It keeps them until its next garbage collection.
     async fn fetch(&self, cids: Vec<Cid>, found: &mut Found) {
         let get = async |cid| {
-            (cid, timeout(FETCHED_WITHIN, self.rpc.call::<IPFSConnector::BlockGet>(Target::Local, cid)).await)
+            (cid, self.within(FETCHED_WITHIN, self.rpc.call::<IPFSConnector::BlockGet>(Target::Local, cid)).await)
         };
         let mut answers = stream::iter(cids).map(get).buffer_unordered(FETCHED_AT_ONCE);
         while let Some((cid, answer)) = answers.next().await {
-            if let Ok(Ok(data)) = answer {
+            if let Ok(data) = answer {
                 found.add(self.rpc.me(), Block::claimed(cid, data));
             }
         }
@@ -191,5 +209,13 @@ impl Source for Members {
             self.fetch(found.lacking(cids), &mut found).await;
         }
         Ok(found)
+    }
+
+    async fn members(&self) -> Result<Vec<PeerId>> {
+        self.peers_for(&[]).await
+    }
+
+    async fn node_state(&self, peer: PeerId, key_name: &str) -> Result<NodeState, RpcError> {
+        self.within(NODE_WITHIN, self.rpc.call::<Backups::Node>(Target::Peer(peer), key_name.to_owned())).await
     }
 }

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::history::{Checked, History, Memory};
 use crate::index::{self, Entry};
 use crate::job::Job;
-use crate::manifest::{self, INCOMPLETE, MANIFEST, Stored};
+use crate::manifest::{self, MANIFEST, Stored};
 use crate::table::Table;
 use crate::walk::Walk;
 use crate::{pack, retired};
@@ -159,7 +159,7 @@ async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut
         let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?;
         is_intact &= entries.is_some();
         for pin in
-            entries.into_iter().flatten().filter_map(StateEntry::into_pin).filter(|_| !file.starts_with(INCOMPLETE))
+            entries.into_iter().flatten().filter_map(StateEntry::into_pin).filter(|_| !manifest::lacks_content(file))
         {
             if let Some(lack) = check_pin(job, catalog, &pin, whole).await? {
                 job.pin_failed(&pin, format!("in backup {}: {lack}", backup.id)).await;

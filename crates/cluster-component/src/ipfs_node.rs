@@ -64,6 +64,13 @@ pub trait Keys: Send + Sync + 'static {
     /// Renames a key. Returns also whether it has replaced another one, which needs `force`.
     async fn rename_key(&self, from: String, to: String, force: bool) -> Result<(PeerId, bool), ConnectorError>;
 
+    /// All keys, the node's own only if it has published with that. `None` if it has never had any.
+    async fn export_keys(&self) -> Result<Option<Vec<ExportedKey>>, ConnectorError>;
+
+    /// Adds a key unless the node has it, and publishes its name again, never with an older record than is known. Returns the name
+    /// of the key, which differs if another key has the exported one.
+    async fn restore_key(&self, key: ExportedKey) -> Result<String, ConnectorError>;
+
     /// Signs a message with the key that has this name or IPNS name. The signature is valid for nothing else in IPFS.
     async fn sign(&self, key: String, message: Bytes) -> Result<(PeerId, Vec<u8>), ConnectorError>;
 
@@ -79,6 +86,18 @@ pub trait Keys: Send + Sync + 'static {
 
     /// As [`Content::lookup`](crate::content::Content::lookup), with these limits for a search in the DHT.
     async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError>;
+}
+
+/// A key, with what another node needs to continue its IPNS name.
+#[derive(Clone)]
+#[allow(missing_debug_implementations)] // It is a secret.
+pub struct ExportedKey {
+    /// Its name at the node.
+    pub name: String,
+    /// As in a file of `ipfs key export`.
+    pub key: Bytes,
+    /// The last record that the node has signed with it.
+    pub record: Option<Bytes>,
 }
 
 /// When a search for the records of a name ends, at the latest. The best record so far is then used.
@@ -126,6 +145,13 @@ pub struct Publication {
 pub trait Files: Send + Sync + 'static {
     /// The CID of the directory `/`.
     async fn root(&self) -> Result<Cid, ConnectorError>;
+
+    /// The same, without reading a block. `None` if the file system was never changed.
+    async fn stored_root(&self) -> Result<Option<Cid>, ConnectorError>;
+
+    /// Brings back an earlier root, whose block must be stored. It becomes `/` if that is empty, and otherwise a directory in it.
+    /// Returns its path.
+    async fn restore_root(&self, root: Cid) -> Result<String, ConnectorError>;
 
     /// Changes a path, completely or not at all. The change is durable when this returns.
     async fn edit(&self, path: Vec<String>, edit: Edit) -> Result<(), ConnectorError>;

@@ -4,7 +4,7 @@
 use crate::jobs::JobList;
 use crate::worker::Workers;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
 use std::fmt;
@@ -22,6 +22,9 @@ use tokio_util::sync::CancellationToken;
 /// If a mutex is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and
 /// cheaper than handing the other tasks to another thread.
 const LOCKED_MAX: Duration = Duration::from_micros(200);
+
+/// Creates a task that must stay on one thread.
+pub type LocalTask = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
 /// Runs tasks: the runtime of the process, or a simulation.
 pub trait Spawn: Send + Sync + 'static {
@@ -44,6 +47,11 @@ pub trait Spawn: Send + Sync + 'static {
             futures::executor::block_on(task);
         };
         std::thread::Builder::new().name(name.into()).spawn(run).map(drop)
+    }
+
+    /// Creates and runs such a task on a thread for blocking work, so it need not be `Send`.
+    fn spawn_local(&self, _name: &'static str, task: LocalTask) {
+        self.spawn_blocking(Box::new(move || Handle::current().block_on(task())));
     }
 }
 
@@ -199,6 +207,15 @@ impl TaskScope {
         let (result, done) = oneshot::channel();
         self.spawn.spawn_blocking(Box::new(move || drop(result.send(work()))));
         done.await.ok()
+    }
+
+    /// Starts a task that waits for the disk, and is not `Send`. It should end soon after [`stopping`](Self::stopping) is
+    /// cancelled. Its panic ends only the task.
+    pub fn spawn_local(&self, name: &'static str, task: impl FnOnce() -> LocalBoxFuture<'static, ()> + Send + 'static) {
+        let (ended, has_ended) = oneshot::channel();
+        self.spawn
+            .spawn_local(name, Box::new(move || task().map(|()| ended.send(()).unwrap_or_default()).boxed_local()));
+        self.spawn_isolated(name, has_ended.map(drop));
     }
 
     /// Starts a task that is dropped at its next `.await` when the scope is stopped.

@@ -20,7 +20,9 @@ use cluster_component::component::{
     Adder, Component, Consensus, GcRootsPort, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
 use cluster_component::config::{ComponentConfig, Settings};
+use cluster_component::content::Content;
 use cluster_component::errors::StartError;
+use cluster_component::ipfs_node::IpfsNode;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, Network, PubSub, Wire};
 use cluster_component::rpc::{Cluster as ClusterRpc, PROTOCOL as RPC_PROTOCOL, Rpc};
@@ -175,7 +177,7 @@ pub(crate) async fn build(
     }
     let adder: Arc<dyn Adder> =
         Arc::new(BlockAdder::new(base.rpc.clone(), Arc::clone(&connector), api_tasks.clone(), Arc::clone(&base.clock)));
-    let backups = backups(configuration, folder, base, Arc::clone(&adder));
+    let backups = backups(configuration, folder, base, Arc::clone(&adder), content.clone().and_then(Content::node));
     base.rpc.bind(cluster.components(Some(Arc::clone(&backups) as _)));
     // Other members can fetch these blocks from this peer: those of the pinset, and those of an embedded node.
     base.exchange.add(Arc::new(ReplicaBlocks(Arc::clone(&base.store))));
@@ -270,12 +272,21 @@ fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
     )
 }
 
-fn backups(configuration: &Configuration, folder: &Folder, base: &Base, adder: Arc<dyn Adder>) -> Arc<BackupComponent> {
+fn backups(
+    configuration: &Configuration,
+    folder: &Folder,
+    base: &Base,
+    adder: Arc<dyn Adder>,
+    node: Option<Arc<dyn IpfsNode>>,
+) -> Arc<BackupComponent> {
     let parts = cluster_backup::Parts {
         rpc: base.rpc.clone(),
         adder,
+        node,
+        locations: cluster_backup::Locations::default(),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
+        entropy: Arc::new(SystemEntropy::new()),
         settings: base.settings.clone(),
         is_follower: configuration.cluster.follower_mode,
         scratch: folder.path().to_owned(),

@@ -5,10 +5,11 @@ use crate::chance::Chance;
 use crate::clock::begin;
 use async_trait::async_trait;
 use cluster_component::ports::Clock;
-use cluster_component::tasks::{Spawn, panic_message};
+use cluster_component::tasks::{LocalTask, Spawn, panic_message};
 use cluster_types::Time;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
+use send_wrapper::SendWrapper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -326,6 +327,13 @@ impl Spawn for GroupSpawn {
         };
         self.spawn(name, Box::pin(delayed));
         Ok(())
+    }
+
+    /// The wrapper panics if the scheduler changes its thread.
+    fn spawn_local(&self, name: &'static str, task: LocalTask) {
+        let mut task = SendWrapper::new(task());
+        let task = std::future::poll_fn(move |context| task.as_mut().poll(context));
+        self.spawn_thread(name, Box::pin(task)).expect("it needs no thread");
     }
 }
 

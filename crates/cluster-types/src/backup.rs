@@ -1,7 +1,7 @@
 //! Backups of a cluster: what a peer can be ordered to do with them, and what it reports meanwhile.
 
 use crate::search::PinQuery;
-use crate::{Cid, Timestamp};
+use crate::{Cid, PeerId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// What a peer should do with its backup location.
@@ -34,6 +34,8 @@ pub struct BackupOptions {
     pub adds_settings: bool,
     /// A restore changes no pin, and only brings the content of those that have no copy.
     pub only_lost: bool,
+    /// A restore changes no pin, and only gives the embedded node the keys and the mutable file system that this peer had.
+    pub only_node: Option<PeerId>,
 }
 
 /// What to restore, and how. The default is everything in the latest backup.
@@ -185,6 +187,17 @@ pub enum BackupOffer {
     #[default]
     #[serde(other)]
     Unable,
+}
+
+/// What the embedded node of a peer has apart from pins, for a backup. `None`: it has never had any. An error: it cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeState {
+    /// The root of its mutable file system.
+    pub files: Result<Option<Cid>, String>,
+    /// The keys of its names, encrypted with the peer's own key for backups, in hexadecimal. `None` if no such key was named.
+    pub keys: Result<Option<String>, String>,
+    /// The number of these keys, also if they are not sent.
+    pub key_count: u64,
 }
 
 /// The pins without a copy whose content was found in the backups. It is the JSON of a record of the cluster.

@@ -1,16 +1,16 @@
 //! The routes below `/backups`. The location is that of the settings: a request cannot choose it.
 
 use super::answer::{self, Answer};
-use super::parameters::backup::{AT, CID, ID, KEEP, LOST, REPLICATION, SETTINGS, TAKE_OVER, USER, USERS};
+use super::parameters::backup::{AT, CID, ID, KEEP, LOST, NODE, REPLICATION, SETTINGS, TAKE_OVER, USER, USERS};
 use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use super::trash;
 use crate::common::parameter::InvalidQuery;
 use cluster_component::component::Started;
 use cluster_component::rpc::{Backups, RpcError, Target};
-use cluster_types::Timestamp;
 use cluster_types::backup::{BackupOptions, BackupOrder, BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
+use cluster_types::{Timestamp, peer_id};
 use futures::{StreamExt, TryStreamExt, stream};
 
 /// Waits for the first report, so that an invalid order gets its status.
@@ -26,6 +26,8 @@ pub(super) async fn begin(api: &RestApi, route: Route, request: &ApiRequest) -> 
     options.takes_over = order == BackupOrder::Create && TAKE_OVER.read(&request.query)?;
     options.adds_settings = matches!(order, BackupOrder::Restore(_)) && SETTINGS.read(&request.query)?;
     options.only_lost = matches!(order, BackupOrder::Restore(_)) && LOST.read(&request.query)?;
+    let node = NODE.given(&request.query).filter(|_| matches!(order, BackupOrder::Restore(_)));
+    options.only_node = node.map(peer_id::parse).transpose().map_err(|_| NODE.invalid("the ID of a peer"))?;
     let failure = |error: RpcError| answer::failure(&error);
     let (job, mut reports) = api.rpc.call::<Backups::Run>(Target::Local, (order, options)).await.map_err(failure)?;
     let first = reports.try_next().await.map_err(failure)?;

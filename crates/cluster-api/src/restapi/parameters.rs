@@ -225,6 +225,8 @@ pub(super) mod backup {
     pub(crate) const SETTINGS: Parameter<Boolean> = flag("settings", "Add the missing settings and denylist entries");
     pub(crate) const LOST: Parameter<Boolean> =
         flag("lost", "Only bring the content of the pins that have no copy, from any backup");
+    pub(crate) const NODE: Parameter<Text> =
+        text("node", "Only give the embedded node the keys and the mutable file system of the peer with this ID");
     pub(crate) const TAKE_OVER: Parameter<Boolean> = flag(
         "take-over",
         "Continue the location as it is, also if another cluster has used it last, or backups have vanished",
@@ -232,19 +234,19 @@ pub(super) mod backup {
 
     pub(crate) const CREATE: Group = &[&TAKE_OVER];
     pub(crate) const PRUNE: Group = &[&KEEP, &DRY_RUN];
-    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST, &DRY_RUN];
+    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST, &NODE, &DRY_RUN];
 }
 
 /// Jobs without a client. They have no dry run, because nobody would read it.
 pub(super) mod job {
-    use super::backup::{AT, CID, ID, KEEP, LOST, REPLICATION, SETTINGS, USER, USERS};
+    use super::backup::{AT, CID, ID, KEEP, LOST, NODE, REPLICATION, SETTINGS, USER, USERS};
     use super::*;
 
     pub(crate) const PIN: Parameter<Text> = text("cid", "Only this pin");
 
     pub(crate) const VERIFY: Group = &[&PIN];
     pub(crate) const PRUNE: Group = &[&KEEP];
-    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST];
+    pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST, &NODE];
 }
 
 /// The change feed.

@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::link::Link;
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, RetryConfig};
 use std::path::Path;
@@ -51,9 +52,29 @@ enum OpenError {
     Refused(String),
 }
 
-/// Each job opens the location again, and so uses the current credentials. This reads files.
-pub(crate) fn open(config: &BackupConfig) -> Result<Bucket> {
-    try_open(config).map_err(|reason| Error::Invalid(format!("cannot open {}: {reason}", config.location)))
+/// Where the configured locations are. By default, they are real folders and buckets.
+#[derive(Debug, Clone, Default)]
+pub struct Locations(Option<Arc<InMemory>>);
+
+impl Locations {
+    /// For a simulation: every location is one bucket in memory, which the clones of this value share.
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Self(Some(Arc::default()))
+    }
+
+    /// Each job opens the location again, and so uses the current credentials. This reads files.
+    pub(crate) fn open(&self, config: &BackupConfig) -> Result<Bucket> {
+        match &self.0 {
+            Some(store) => Ok(Bucket::new(Arc::clone(store) as _, &config.location)),
+            None => try_open(config).map_err(|why| Error::Invalid(format!("cannot open {}: {why}", config.location))),
+        }
+    }
+}
+
+/// The key of a location that is encrypted. This reads a file.
+pub(crate) fn key(config: &BackupConfig) -> Result<Option<Key>> {
+    read_key(&config.key_file).map_err(|why| Error::Invalid(why.to_string()))
 }
 
 fn try_open(config: &BackupConfig) -> Result<Bucket, OpenError> {
@@ -63,7 +84,7 @@ fn try_open(config: &BackupConfig) -> Result<Bucket, OpenError> {
         Location::S3 { bucket, prefix } => (s3(config, bucket, prefix, &keeps_versions)?, None),
     };
     let mut bucket = Bucket::new(store, &config.location);
-    bucket.key = (!config.key_file.is_empty()).then(|| read_key(&config.key_file)).transpose()?;
+    bucket.key = read_key(&config.key_file)?;
     bucket.link = Link::new(config.retry_for.get(), config.rate());
     bucket.folder = path;
     bucket.keeps_versions = keeps_versions;
@@ -71,7 +92,10 @@ fn try_open(config: &BackupConfig) -> Result<Bucket, OpenError> {
 }
 
 /// No error has anything of the file.
-fn read_key(path: &str) -> Result<Key, OpenError> {
+fn read_key(path: &str) -> Result<Option<Key>, OpenError> {
+    if path.is_empty() {
+        return Ok(None);
+    }
     let unreadable = |error: std::io::Error| OpenError::UnreadableFile {
         path: path.into(),
         reason: error.kind().to_string(),
@@ -82,7 +106,7 @@ fn read_key(path: &str) -> Result<Key, OpenError> {
         return Err(OpenError::InvalidKey(path.into()));
     }
     let text = cluster_component::text::read_text_file(path).map_err(unreadable)?;
-    Key::parse(&text).ok_or_else(|| OpenError::InvalidKey(path.into()))
+    Key::parse(&text).map(Some).ok_or_else(|| OpenError::InvalidKey(path.into()))
 }
 
 /// Fails if a folder in which the cluster has made a backup has none now. It is probably an empty mount point.

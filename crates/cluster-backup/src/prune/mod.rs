@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Flaw, INCOMPLETE, PINS, STARTED, Stored, VERSIONS};
+use crate::manifest::{self, Flaw, INCOMPLETE, STARTED, Stored};
 use crate::pack;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
@@ -122,7 +122,7 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     let mut whole = Table::new(&job.scratch)?;
     for backup in backups {
         // If its manifest is damaged, its lists still say what can be restored.
-        for file in backup.files(PINS).into_iter().chain(backup.files(VERSIONS)) {
+        for file in backup.lists().filter(|file| manifest::has_roots(file)) {
             let pins = backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin);
             let with_replaced =
                 |pin| replaced_by(&pin).filter(|_| file.starts_with(INCOMPLETE)).into_iter().chain([pin]);
@@ -139,7 +139,7 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                 }
                 match walk.lack() {
                     None => drop(whole.insert(&key, Default::default())?),
-                    Some(_) if file.starts_with(INCOMPLETE) => {}
+                    Some(_) if manifest::lacks_content(file) => {}
                     Some(lack) => {
                         let problem = format!("lacks content of {}, so nothing was pruned: {lack}", pin.cid);
                         return Err(Error::damaged(format!("the backup {}", backup.id), problem));

@@ -8,7 +8,7 @@ use crate::catalog::{self, Catalog};
 use crate::error::{Error, Result};
 use crate::index::{self, Entry};
 use crate::job::Job;
-use crate::manifest::{self, PINS, Stored};
+use crate::manifest::{self, Stored};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::table::Table;
 use crate::{pack, retired, verify};
@@ -63,7 +63,7 @@ pub(super) async fn remove(
             }
             Ok(copied)
         };
-        let copied = packing(job, &manifest::new_id(job.started_at), copies, rewrite).await?;
+        let copied = packing(job, &job.new_id(), copies, rewrite).await?;
         this.delete(&copied, seen).await?;
     }
     remove_leftovers(job).await
@@ -155,7 +155,7 @@ impl Removal<'_> {
         for (id, objects) in manifest::list_objects(bucket).await? {
             let is_seen =
                 |file: &String| seen.iter().any(|backup| backup.id == id && backup.objects.contains_key(file));
-            if !objects.keys().filter(|file| file.starts_with(PINS)).all(is_seen) {
+            if !objects.keys().filter(|file| manifest::has_roots(file)).all(is_seen) {
                 return Err(Error::Conflict(format!(
                     "the backup {id} was made meanwhile, so not all content was removed"
                 )));

@@ -37,7 +37,7 @@ pub(crate) struct Claim<'a> {
 impl Claims {
     pub(super) fn new(job: &Job, rpc: &Rpc) -> Result<Self> {
         Ok(Self {
-            members: Members::new(rpc.clone(), job.started_at),
+            members: Members::new(rpc.clone(), job),
             first: Table::new(&job.scratch)?.into(),
             made: Mutex::default(),
             open: watch::Sender::default(),

@@ -3,10 +3,11 @@
 //!
 //! This file chooses the backup and the requests. `pins` restores them through the peer's adder, with blocks from
 //! `reader`, which downloads each once (`claims`); `records` restores users and settings. `lost`
-//! brings only content.
+//! brings only content, and `node` only the keys and files of one peer.
 
 mod claims;
 pub(crate) mod lost;
+pub(crate) mod node;
 mod pins;
 pub(crate) mod reader;
 mod records;
@@ -59,6 +60,9 @@ pub(crate) async fn run(
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
     restore_pins(job, (rpc, adder), backup, files, order).await?;
+    if !is_search(order) {
+        node::announce(job, backup).await?;
+    }
     if is_remembered {
         history.set_restore(None).await?;
     }

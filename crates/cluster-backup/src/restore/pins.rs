@@ -289,7 +289,7 @@ impl Restorer<'_> {
 
 /// Sends all blocks that can be read. The reader must stay on the job's thread, so a channel takes them to the adder, while the
 /// next window is read.
-async fn send(reader: &mut Reader<'_>, ingest: &mut dyn Ingest) -> Result<()> {
+pub(super) async fn send(reader: &mut Reader<'_>, ingest: &mut dyn Ingest) -> Result<()> {
     let (tx, mut rx) = mpsc::channel::<Vec<Block>>(1);
     let blocks = stream::poll_fn(move |cx| rx.poll_recv(cx)).flat_map(stream::iter).map(Ok).boxed();
     let read = async move {

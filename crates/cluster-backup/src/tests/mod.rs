@@ -5,6 +5,7 @@ mod damage;
 mod faulty;
 mod history;
 mod model;
+mod nodes;
 mod orders;
 mod overlaps;
 mod world;

@@ -21,12 +21,11 @@ const SLOW_MILLIS: u64 = 2_000;
 /// Runs a job at a slow location. Returns its result, and its reports.
 async fn run(world: &World, work: impl AsyncFnOnce(&Job) -> Result<()>) -> (Result<()>, Vec<BackupReport>) {
     let (job, mut reports) = world.job(SLOW_MILLIS);
-    let clock = TokioClock::default();
     // The work comes first, because only it can end.
     let ended = tokio::select! {
         biased;
         ended = work(&job) => ended,
-        never = job.report_progress(&clock) => match never {},
+        never = job.report_progress() => match never {},
     };
     (ended, std::iter::from_fn(|| reports.try_recv().ok()).map(Result::unwrap).collect())
 }
@@ -106,7 +105,7 @@ async fn a_search_without_a_match_reports_a_damaged_file_of_pins() {
 async fn a_long_check_of_the_order_reports_progress_within_a_minute() {
     let (job, mut reports) = World::with(&[]).job(0);
 
-    timeout(Duration::from_secs(59), job.report_progress(&TokioClock::default())).await.unwrap_err();
+    timeout(Duration::from_secs(59), job.report_progress()).await.unwrap_err();
 
     assert!(matches!(reports.try_recv(), Ok(Ok(BackupReport::Progress(_)))));
 }

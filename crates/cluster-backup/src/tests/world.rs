@@ -7,22 +7,23 @@ use crate::encryption::Key;
 use crate::error::Result;
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, PINS};
+use crate::manifest::{self, NODES, PINS};
 use crate::restore::reader::Reader;
 use crate::retention::Retention;
 use crate::source::{Found, Source};
 use crate::{create, pack, prune, verify};
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::rpc::RpcError;
+use cluster_component::rpc::{RpcError, RpcErrorKind};
+use cluster_testkit::{Chance, TokioClock};
 use cluster_types::account::{RecordEdits, Records};
-use cluster_types::backup::{Backup, BackupReport, BackupState};
+use cluster_types::backup::{Backup, BackupReport, BackupState, NodeState};
 use cluster_types::{Cid, PeerId, Pin, StateEntry, Timestamp};
 use futures::{StreamExt, stream};
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::mpsc;
@@ -34,18 +35,22 @@ pub(super) struct World {
     store: Arc<InMemory>,
     pub(super) faults: Arc<Faults>,
     pub(super) key: Option<Key>,
+    entropy: Arc<Chance>,
     /// Those about backups.
     pub(super) records: RefCell<Records>,
     pub(super) pins: RefCell<Vec<Pin>>,
     pub(super) blocks: RefCell<HashMap<Cid, Bytes>>,
+    /// The answers of the members. `None`: it is down.
+    pub(super) nodes: RefCell<BTreeMap<PeerId, Option<NodeState>>>,
     /// The number of blocks that were asked for.
     pub(super) reads: Cell<usize>,
     /// The time of the last job, in seconds.
     pub(super) now: Cell<i64>,
 }
 
+/// No block has only zeros, which stand for the damaged parts of an encrypted object.
 pub(super) fn block(file: u8, number: u8) -> (Cid, Bytes) {
-    let data = Bytes::from([file, number].repeat(40));
+    let data = Bytes::from([file, number | 0x80].repeat(40));
     (Cid(dag::hash::Naming { version_1: true, ..Default::default() }.cid(dag::RAW, &data)), data)
 }
 
@@ -66,9 +71,11 @@ impl World {
             store: Arc::default(),
             faults: Arc::default(),
             key: None,
+            entropy: Arc::new(Chance::new(1)),
             records: RefCell::default(),
             pins: RefCell::default(),
             blocks: RefCell::default(),
+            nodes: RefCell::default(),
             reads: Cell::default(),
             now: Cell::new(UNIX_EPOCH.elapsed().unwrap().as_secs() as i64),
         };
@@ -96,9 +103,11 @@ impl World {
             store: Arc::clone(&self.store),
             faults: Arc::clone(&self.faults),
             key: self.key.clone(),
+            entropy: Arc::clone(&self.entropy),
             records: self.records.clone(),
             pins: self.pins.clone(),
             blocks: self.blocks.clone(),
+            nodes: self.nodes.clone(),
             reads: Cell::new(0),
             now: self.now.clone(),
         }
@@ -141,7 +150,9 @@ impl World {
     pub(super) fn job(&self, millis: u64) -> (Job, mpsc::Receiver<Result<BackupReport, RpcError>>) {
         let (tx, rx) = mpsc::channel(100_000);
         self.now.set(self.now.get() + 1);
-        (Job::new(self.bucket(millis), std::env::temp_dir(), Timestamp::from_unix(self.now.get(), 0), tx), rx)
+        let now = Timestamp::from_unix(self.now.get(), 0);
+        let entropy = Arc::clone(&self.entropy);
+        (Job::new(self.bucket(millis), std::env::temp_dir(), now, (Arc::new(TokioClock::default()), entropy), tx), rx)
     }
 
     pub(super) async fn create(&self, millis: u64) -> Result<Backup> {
@@ -199,7 +210,7 @@ impl World {
         let mut backups = manifest::list(&job.bucket).await.unwrap();
         backups.retain(|backup| backup.manifest.is_some());
         for backup in &backups {
-            for file in backup.files(PINS) {
+            for file in backup.files(PINS).into_iter().chain(backup.files(NODES)) {
                 let entries = backup.read(&job.bucket, file).await.map_err(|error| error.to_string())?;
                 for pin in entries.into_iter().filter_map(StateEntry::into_pin) {
                     let mut reader = Reader::new(&job, &catalog, &pin);
@@ -269,5 +280,14 @@ impl Source for World {
         self.reads.set(self.reads.get() + cids.len());
         let blocks = cids.iter().filter_map(|cid| Some((*cid, self.blocks.borrow().get(cid)?.clone()))).collect();
         Ok(Found { blocks, failure: None })
+    }
+
+    async fn members(&self) -> Result<Vec<PeerId>> {
+        Ok(self.nodes.borrow().keys().copied().collect())
+    }
+
+    async fn node_state(&self, peer: PeerId, _: &str) -> Result<NodeState, RpcError> {
+        let state = self.nodes.borrow().get(&peer).cloned().flatten();
+        state.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "down"))
     }
 }

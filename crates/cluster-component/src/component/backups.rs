@@ -3,7 +3,7 @@
 use super::{Component, Started};
 use crate::errors::ClusterError;
 use async_trait::async_trait;
-use cluster_types::backup::{BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport};
+use cluster_types::backup::{BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, NodeState};
 use std::sync::Arc;
 
 /// Works on the backup location.
@@ -23,4 +23,8 @@ pub trait Backups: Component {
 
     /// Whether this peer can make the next scheduled backup at the location that has this key in the records.
     async fn offer(&self, place: &str) -> BackupOffer;
+
+    /// What this peer's node has apart from pins. Its keys are sent only if the peer has the key for backups with this name, and
+    /// encrypted with that, so a caller that lacks it learns nothing.
+    async fn node_state(&self, key_name: &str) -> NodeState;
 }

@@ -26,7 +26,7 @@ use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::admission::Standing;
-use cluster_types::backup::{BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport};
+use cluster_types::backup::{BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, NodeState};
 use cluster_types::copies::PinVersion;
 use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::event::{FeedRequest, UserEvent};
@@ -473,6 +473,8 @@ rpc_table! {
         Trusted unary Health (()) -> BackupHealth = |c, ()| async move { match &c.backups { Some(all) => all.health().await, None => Ok(BackupHealth::default()) } };
         /// Whether this peer can make the next scheduled backup at a location.
         Trusted unary Offer (String) -> BackupOffer = |c, place| async move { Ok::<_, ClusterError>(c.backups()?.offer(&place).await) };
+        /// The mutable file system and the encrypted keys of this peer's node.
+        Trusted unary Node (String) -> NodeState = |c, key_name| async move { Ok::<_, ClusterError>(c.backups()?.node_state(&key_name).await) };
     }
     /// The pin tracker.
     PinTracker {

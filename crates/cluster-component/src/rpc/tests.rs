@@ -99,6 +99,7 @@ fn method_policies_match_the_reference() {
         "Accounts.RemovedRequests",
         "Backups.Health",
         "Backups.Offer",
+        "Backups.Node",
         "IPFSConnector.StoredBlocks",
         "IPFSConnector.Links",
         "Cluster.RequestDigests",

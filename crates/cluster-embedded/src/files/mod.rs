@@ -126,6 +126,32 @@ impl Node {
         self.replace_root(lease, |root| written.link(self, root, path)).await
     }
 
+    /// If the block of the current root is lost, nothing could be changed. So that root becomes a directory in the saved one.
+    pub(crate) async fn restore_files(self: &Arc<Self>, saved: Cid) -> Result<String, ConnectorError> {
+        let stored = |cid: Cid| self.blocking(move |node| node.store.get(&cid));
+        let path = [format!("restored-{saved}")];
+        let link = async |root: Cid, path: &[String], entry: Entry| {
+            let way = Way::to(self, root, path, None).await?;
+            match way.found {
+                Some(found) if found.cid == entry.cid => Ok(root),
+                Some(_) => Err(invalid(format!("{} exists, and has changed (move or remove it)", text(path)))),
+                None => way.set(Some(entry)).await,
+            }
+        };
+        let change = async |root: Cid| {
+            stored(saved).await?.ok_or_else(|| invalid("the block of its root is missing"))?;
+            let entry = self.entry_of(saved).await?;
+            match stored(root).await? {
+                Some(block) if root == saved || decoded(&block)?.0.links.is_empty() => Ok(saved),
+                Some(_) => link(root, &path, entry).await,
+                None => link(saved, &[format!("lost-{root}")], Entry { cid: *root, tsize: 0 }).await,
+            }
+        };
+        self.replace_root(self.store.lease(), change).await?;
+        let is_below = Way::to(self, self.files_root().await?, &path, None).await?.found.is_some();
+        Ok(text(if is_below { &path } else { &[] }))
+    }
+
     /// Replaces the root durably by what `change` makes of it. `lease` protects the new blocks until then.
     async fn replace_root<F>(
         self: &Arc<Self>,

@@ -93,6 +93,31 @@ impl Keystore {
         self.sync().map(|()| id(&key))
     }
 
+    /// Whether a key was ever added. The folder stays when the last one is removed.
+    pub(crate) fn was_used(&self) -> Result<bool, ConnectorError> {
+        self.folder.try_exists().map_err(|error| self.failed(&error))
+    }
+
+    /// The file of a key. It is not encoded again, because libp2p writes no RSA keys.
+    pub(crate) fn export(&self, name: &str) -> Result<Bytes, ConnectorError> {
+        if name == OWN_KEY {
+            return self.own.to_protobuf_encoding().map(Bytes::from).map_err(|error| invalid(error.to_string()));
+        }
+        fs::read(self.path_to("read", name)?).map(Bytes::from).map_err(|error| self.failed(&error))
+    }
+
+    /// Adds a key unless it is here. Returns it with its name, which is `restored-ID` if another key has the wanted one.
+    pub(crate) fn restore(&self, wanted: &str, bytes: Bytes) -> Result<(String, Keypair), ConnectorError> {
+        let key =
+            Keypair::from_protobuf_encoding(&bytes).map_err(|error| invalid(format!("it is not a key: {error}")))?;
+        if let Some(found) = self.all()?.into_iter().find(|(_, known)| id(known) == id(&key)) {
+            return Ok(found);
+        }
+        let name = if self.named(wanted)?.is_some() { format!("restored-{}", id(&key)) } else { wanted.to_owned() };
+        self.add(&name, NewKey::Imported(bytes))?;
+        Ok((name, key))
+    }
+
     pub(crate) fn remove(&self, name: &str) -> Result<PeerId, ConnectorError> {
         let _one_at_a_time = self.changing.lock();
         let path = self.path_to("remove", name)?;

@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::store::BlockError;
 use crate::swarm::Host;
 use cluster_component::errors::ConnectorError;
-use cluster_component::ipfs_node::{NameSearch, Publication};
+use cluster_component::ipfs_node::{ExportedKey, NameSearch, OWN_KEY, Publication};
 use cluster_component::ports::sleep;
 use cluster_types::store::Table;
 use cluster_types::{PeerId, Timestamp};
@@ -60,6 +60,31 @@ impl Node {
         Ok(name)
     }
 
+    pub(crate) fn export_keys(&self) -> Result<Option<Vec<ExportedKey>>, ConnectorError> {
+        let keys = &self.own.keys;
+        let mut exported = Vec::new();
+        for (name, key) in keys.all()? {
+            let record = self.published(key.public().to_peer_id())?.map(|record| record.bytes);
+            if name != OWN_KEY || record.is_some() {
+                exported.push(ExportedKey { key: keys.export(&name)?, name, record });
+            }
+        }
+        Ok((!exported.is_empty() || keys.was_used()?).then_some(exported))
+    }
+
+    pub(crate) async fn restore_key(self: &Arc<Self>, saved: ExportedKey) -> Result<String, ConnectorError> {
+        let ExportedKey { name: wanted, key, record } = saved;
+        let (label, key) = self.blocking(move |node| node.own.keys.restore(&wanted, key)).await?;
+        let Some(record) = record else { return Ok(label) };
+        let name = key.public().to_peer_id();
+        let invalid = |why| ConnectorError::Invalid(format!("the record of {name} is invalid: {why}"));
+        let saved = Record::verify(name, record, Timestamp::ZERO).map_err(invalid)?;
+        // The name can have changed after the export.
+        let elsewhere = self.search(name, NameSearch::default()).await;
+        self.renew(key, [vec![saved], elsewhere].concat()).await?;
+        Ok(label)
+    }
+
     /// Stores a record in the DHT, if the node knows any of its peers.
     pub(crate) async fn spread(&self, name: PeerId, record: &[u8]) -> Result<(), ConnectorError> {
         let Some(host) = self.sources.outside.as_ref().filter(|host| host.has_joined()) else { return Ok(()) };
@@ -101,18 +126,24 @@ impl Node {
     async fn renew_all(self: &Arc<Self>) -> Result<(), ConnectorError> {
         let mut result = Ok(());
         for (_, key) in self.blocking(|node| node.own.keys.all()).await? {
-            let name = key.public().to_peer_id();
-            let renew = move |node: &Node| {
-                let soonest = node.clock.now().wall.saturating_add(RENEWED_FOR);
-                let renewed = |Record { path, sequence, expires, ttl, has_version_1, .. }| {
-                    Record::sign(&key, &path, sequence, expires.max(soonest), ttl, has_version_1)
-                };
-                node.replace_record(&key, |last| last.map(renewed).transpose())
-            };
-            if let Some(record) = self.blocking(renew).await? {
-                result = result.and(self.spread(name, &record.bytes).await);
-            }
+            result = result.and(self.renew(key, Vec::new()).await);
         }
         result
+    }
+
+    /// Signs the best of the node's record and these again, and spreads it.
+    async fn renew(self: &Arc<Self>, key: Keypair, others: Vec<Record>) -> Result<(), ConnectorError> {
+        let name = key.public().to_peer_id();
+        let renew = move |node: &Node| {
+            let soonest = node.clock.now().wall.saturating_add(RENEWED_FOR);
+            let renewed = |Record { path, sequence, expires, ttl, has_version_1, .. }| {
+                Record::sign(&key, &path, sequence, expires.max(soonest), ttl, has_version_1)
+            };
+            node.replace_record(&key, |last| {
+                others.into_iter().chain(last).max_by_key(Record::rank).map(renewed).transpose()
+            })
+        };
+        let Some(record) = self.blocking(renew).await? else { return Ok(()) };
+        self.spread(name, &record.bytes).await
     }
 }

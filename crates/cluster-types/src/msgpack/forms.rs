@@ -5,7 +5,7 @@ use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
 use crate::account::{Fact, Size};
 use crate::admission::Standing;
-use crate::backup::{BackupHealth, BackupOffer};
+use crate::backup::{BackupHealth, BackupOffer, NodeState};
 use crate::copies::PinVersion;
 use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, LinksRequest, ScrubProgress, StoredLinks};
@@ -166,6 +166,7 @@ as_json! {
     Announcement, "announcement";
     BackupHealth, "state of backups";
     BackupOffer, "offer to make a backup";
+    NodeState, "state of a node";
     ConfirmRequest, "confirmation request";
     Confirmation, "confirmation";
     CopyCheck, "check of a copy";

@@ -69,6 +69,9 @@ pub(crate) struct BackupRestore {
     /// Change no pin, and only bring the content of the pins that have no copy, from any backup
     #[arg(long)]
     pub(crate) lost: bool,
+    /// Change no pin, and only give the embedded node the keys and the mutable file system of the peer with this ID
+    #[arg(long, value_name = "PEER")]
+    pub(crate) node: Option<String>,
     /// Only show what would be restored
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -80,7 +80,8 @@ fn parameters(args: &BackupRestore) -> Result<Vec<(String, String)>, Failure> {
         ("user", &args.user),
         ("replication", &args.replication.map(|copies| copies.to_string())),
         ("users", &Some(args.users.to_string())),
-        // Earlier versions refuse these two.
+        // Earlier versions refuse these three.
+        ("node", &args.node),
         ("lost", &args.lost.then(|| "true".into())),
         ("settings", &args.settings.then(|| "true".into())),
         ("dry-run", &Some(args.dry_run.to_string())),
@@ -145,6 +146,9 @@ fn summary(command: &Backup, totals: &BackupTotals) -> Option<String> {
             format!("{}A prune would remove {removed} of CAR files, after copying {bytes} from them.", dry(true))
         }
         Backup::Prune { .. } => format!("Removed {removed} of CAR files, after copying {bytes} from them."),
+        Backup::Restore(args) if args.node.is_some() => {
+            format!("{}Read {bytes}. Failures: {}.", dry(args.dry_run), pins_failed + objects_damaged)
+        }
         Backup::Restore(args) => format!(
             "{}Read {bytes}. Pins: {pins} restored, {pins_unchanged} unchanged, {pins_expired} expired, {pins_failed} failed. \
              Users: {users} restored.",

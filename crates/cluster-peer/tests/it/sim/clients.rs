@@ -197,6 +197,11 @@ impl Clients {
         self.record.lock().calls.keys().any(|item| uploads::root(*item) == *cid)
     }
 
+    /// The numbers of all CIDs for which there were calls.
+    pub(super) fn items(&self) -> Vec<u8> {
+        self.record.lock().calls.keys().copied().collect()
+    }
+
     /// Whether a root was restored. It is pinned before its parts then.
     pub(super) fn has_restored(&self) -> bool {
         self.record.lock().calls.values().flatten().any(|call| matches!(call.action, Action::Restore(..)))

@@ -1,7 +1,7 @@
 //! Shows the logs of simulated peers, each line with its peer and the simulated time. `CLUSTER_SIM_LOG` is the filter,
 //! such as `cluster=info`.
 
-use cluster_component::tasks::Spawn;
+use cluster_component::tasks::{LocalTask, Spawn};
 use cluster_testkit::Scheduler;
 use cluster_types::PeerId;
 use futures::future::{BoxFuture, poll_fn};
@@ -42,5 +42,9 @@ impl Spawn for Named {
 
     fn spawn_thread(&self, name: &'static str, task: BoxFuture<'static, ()>) -> std::io::Result<()> {
         self.inner.spawn_thread(name, self.in_span(task))
+    }
+
+    fn spawn_local(&self, name: &'static str, task: LocalTask) {
+        self.inner.spawn_local(name, task);
     }
 }

@@ -4,9 +4,11 @@
 //! always hold are checked; after the faults have ended, also those that must hold in a healthy cluster. Then the
 //! calls of the clients must explain the pinset, and their uploads must be readable. The clients pin, upload, shard,
 //! update, link files from folders, follow a name, restore from the trash, import, run jobs and purge; one is a tenant.
+//! Clusters with embedded nodes make backups meanwhile, which new clusters restore.
 //!
 //! If a world fails, it prints its seed and its history. `cargo xtask sim 1 <seed>` runs it again.
 
+mod backups;
 mod clients;
 mod cluster;
 mod content;

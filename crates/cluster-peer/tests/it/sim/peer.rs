@@ -3,6 +3,7 @@
 use super::embedded::{Served, SimNode, has_pinned, indexed_end};
 use super::raft::SimCourier;
 use crate::answers::{answering, at_their_word};
+use cluster_backup::{BackupComponent, BackupConfig, Locations};
 use cluster_component::component::{
     Adder, Component, Consensus, GcRootsPort, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
@@ -66,6 +67,8 @@ pub(super) struct Setup {
     pub(super) embeds: bool,
     /// Whether that node has a further disk.
     pub(super) has_disk: bool,
+    /// The bucket for backups, and the time between the scheduled ones. It needs an embedded node.
+    pub(super) backups: Option<(Locations, GoDuration)>,
     pub(super) factor_min: i32,
     pub(super) factor_max: i32,
     pub(super) repins: bool,
@@ -97,6 +100,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         trims: false,
         embeds: false,
         has_disk: false,
+        backups: None,
         factor_min,
         factor_max,
         repins: false,
@@ -406,10 +410,12 @@ impl Peer {
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
         let _off_if_the_disk_fails = cluster.open_feed(&Chance::new(0));
         gc_roots.bind(&(Arc::clone(&cluster) as _));
-        rpc.bind(cluster.components(None));
+        let backups = self.backups(&rpc, &tasks, &settings, ground);
+        rpc.bind(cluster.components(backups.clone().map(|backups| backups as _)));
         let mut components: Vec<Arc<dyn Component>> = vec![Arc::clone(&consensus) as _, monitor];
         components.extend(node.map(|node| node as _));
         components.extend([Arc::clone(&tracker) as Arc<dyn Component>, Arc::clone(&cluster) as _]);
+        components.extend(backups.map(|backups| backups as _));
         for component in &components {
             let (component, tasks) = (Arc::clone(component), tasks.clone());
             let started = ground.scheduler.complete(START_MAX, async move { component.start(&tasks).await });
@@ -421,6 +427,39 @@ impl Peer {
         }
         self.running =
             Some(Running { group, tasks, rpc, cluster, consensus, tracker, connector, settings, components });
+    }
+
+    fn backups(
+        &self,
+        rpc: &Rpc,
+        tasks: &TaskScope,
+        settings: &Settings,
+        ground: &Ground<'_>,
+    ) -> Option<Arc<BackupComponent>> {
+        let (locations, interval) = self.setup.backups.clone()?;
+        let node = self.node.as_ref()?;
+        let running = node.running.clone()?;
+        let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
+        let parts = cluster_backup::Parts {
+            rpc: rpc.clone(),
+            node: running.content().node(),
+            adder: Arc::new(BlockAdder::new(rpc.clone(), running, tasks.clone(), Arc::clone(&clock))),
+            locations,
+            store: Arc::clone(&self.store) as _,
+            clock,
+            entropy: Arc::new(Chance::new(ground.chance.next())),
+            settings: settings.clone(),
+            is_follower: self.setup.follows,
+            scratch: node.folder(),
+        };
+        let config = BackupConfig {
+            location: "s3://simulated".into(),
+            interval,
+            check_interval: GoDuration(interval.0 * 3),
+            keep: 3,
+            ..BackupConfig::default()
+        };
+        Some(Arc::new(BackupComponent::new(config, parts)))
     }
 
     fn cluster_config(&self) -> ClusterConfig {

@@ -1,5 +1,6 @@
 //! A simulated world: peers, their network, and the faults that happen to them. Everything follows from one seed.
 
+use super::backups::Backups;
 use super::clients::{Clients, TENANT, copies_of, in_model};
 use super::names::Name;
 use super::oracle::{Life, Rules};
@@ -59,6 +60,7 @@ pub(super) struct World {
     guests: super::invitations::Guests,
     checks: super::jobs::Checks,
     folders: super::folders::Folders,
+    backups: Backups,
     /// An export from some moment, which is imported at the end.
     export: Option<Vec<Requests>>,
     /// What the daemon of the first peer held when that imported. It stays until a garbage collection at which all earlier
@@ -87,11 +89,13 @@ impl World {
         let repins = factor_min > 0 && chance.below(2) == 0;
         let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
         let embeds = chance.one_in(EMBEDDED_ONE_IN);
+        let backups = Backups::new(seed);
         let mut setups = vec![
             Setup {
                 raft,
                 repins,
                 embeds,
+                backups: embeds.then(|| backups.scheduled()),
                 follow_interval: GoDuration::from_secs(4),
                 batches: chance.one_in(5),
                 trims: seed.is_multiple_of(2),
@@ -104,7 +108,7 @@ impl World {
         if stranger.is_some() {
             let trusted: Vec<String> = (0..count).map(|number| name_of(number).to_string()).collect();
             setups.iter_mut().for_each(|setup| setup.trusted.clone_from(&trusted));
-            setups.push(Setup { follows: true, ..setups[0].clone() });
+            setups.push(Setup { follows: true, backups: None, ..setups[0].clone() });
         }
         let directory = Directory::new(&net);
         let ground = Ground { scheduler: &scheduler, net: &net, chance: &chance, directory: &directory };
@@ -127,6 +131,7 @@ impl World {
             guests: Default::default(),
             checks: Default::default(),
             folders: Default::default(),
+            backups,
             export: None,
             held_at_import: None,
             embeds,
@@ -217,6 +222,9 @@ impl World {
         if self.embeds && self.chance.one_in(3) {
             let trusted = self.trusted();
             self.folders.call(&self.scheduler, &self.peers[..trusted], number);
+        }
+        if self.embeds && self.chance.one_in(3) {
+            self.backups.call(&self.scheduler, &self.peers[number], number, &self.chance);
         }
         match self.chance.below(8) {
             0..4 if self.embeds => (0..self.peers.len()).for_each(|number| self.collect_garbage(number)),
@@ -365,6 +373,8 @@ impl World {
             self.run_for(HEALING_STEP)?;
             self.clients.check_content(&self.peers).map_err(|what| self.with_history(&what))?;
             self.folders.check_content(&self.peers).map_err(|what| self.with_history(&what))?;
+            let members = &self.peers[..self.trusted()];
+            self.backups.check(&self.scheduler, members, &self.clients).map_err(|what| self.with_history(&what))?;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ mod bucket;
 mod folder;
 mod garage;
 mod kubo;
+mod nodes;
 mod relay;
 mod shared;
 

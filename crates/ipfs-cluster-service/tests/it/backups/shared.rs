@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 /// A key of `age-keygen`, which protects nothing else.
-const KEY: &str = "AGE-SECRET-KEY-199KDQHWLK50LFJKYN8XFDPZF503XNRUY2G26CQ85RK3FJQA9NJ7QA4LRKU";
+pub(super) const KEY: &str = "AGE-SECRET-KEY-199KDQHWLK50LFJKYN8XFDPZF503XNRUY2G26CQ85RK3FJQA9NJ7QA4LRKU";
 
 fn backups_are_taken_over(consensus: &str) {
     let folder = tempfile::tempdir().expect("a folder");

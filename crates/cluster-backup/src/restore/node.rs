@@ -1,0 +1,114 @@
+//! Gives this peer's embedded node the keys and the mutable file system that a backup has of a peer. That is never a part of another
+//! restore: a cluster that only tries one must not publish the names of the real one.
+
+use super::pins::send;
+use super::reader::Reader;
+use crate::catalog::{Catalog, Purpose};
+use crate::error::{Error, Result};
+use crate::history::{History, Memory};
+use crate::job::Job;
+use crate::manifest::{NODES, Stored};
+use crate::nodes::{self, Nodes, SavedKey};
+use cluster_component::component::Adder;
+use cluster_component::ipfs_node::IpfsNode;
+use cluster_types::backup::{BackupReport, RestoreOrder};
+use cluster_types::{PeerId, Pin};
+
+pub(crate) async fn run(
+    job: &Job,
+    history: &History<impl Memory>,
+    (node, adder): (&dyn IpfsNode, &dyn Adder),
+    order: &RestoreOrder,
+    peer: PeerId,
+) -> Result<()> {
+    let survey = history.survey(&job.bucket).await?;
+    let (backup, _) = super::choose(&survey.backups, order)?;
+    if job.bucket.key.is_some() {
+        // Only the manifest shows that the keys are ours.
+        backup.check_is_finished()?;
+    }
+    let mut entries = Vec::new();
+    for file in backup.files(NODES) {
+        entries.extend(backup.read(&job.bucket, file).await?);
+    }
+    let mut all = nodes::parse(entries);
+    let Some(saved) = all.remove(&peer) else { return Err(no_such_node(backup, peer, &all)) };
+    job.accept();
+    job.report(BackupReport::Backup(backup.summary())).await;
+    for key in &saved.keys {
+        restore_key(job, node, key, order.is_dry_run).await;
+    }
+    if let Some(root) = saved.files {
+        let pin = nodes::files_pin(peer, root);
+        if let Some(error) = restore_files(job, (node, adder), history.me, &pin, order.is_dry_run).await? {
+            job.pin_failed(&pin, error).await;
+        }
+    }
+    let totals = job.totals();
+    if peer != history.me && !order.is_dry_run && totals.pins_failed + totals.objects_damaged == 0 {
+        history.set_restored_node(peer, saved.digest()).await?;
+    }
+    Ok(())
+}
+
+/// Says what a restore of everything leaves in the backup.
+pub(super) async fn announce(job: &Job, backup: &Stored) -> Result<()> {
+    let mut entries = Vec::new();
+    for file in backup.files(NODES) {
+        entries.extend(backup.salvage(job, file).await?);
+    }
+    for (peer, node) in nodes::parse(entries) {
+        let Some(what) = node.describe() else { continue };
+        let advice = format!("run `backup restore --node {peer}` at the peer that should have that");
+        job.note(format!("not restored: {what} of the peer {peer} ({advice})")).await;
+    }
+    Ok(())
+}
+
+fn no_such_node(backup: &Stored, peer: PeerId, others: &Nodes) -> Error {
+    let peers = Vec::from_iter(others.keys().map(PeerId::to_string)).join(", ");
+    let others = if peers.is_empty() { String::new() } else { format!(", only of {peers}") };
+    Error::Invalid(format!(
+        "the backup {} has neither keys nor a mutable file system of the peer {peer}{others} (choose another backup with --at or --backup)",
+        backup.id
+    ))
+}
+
+async fn restore_key(job: &Job, node: &dyn IpfsNode, key: &SavedKey, is_dry_run: bool) {
+    let restored = match key.exported() {
+        Ok(_) if is_dry_run => return job.note(format!("would restore the key {:?}", key.name)).await,
+        Ok(exported) => node.restore_key(exported).await.map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    };
+    match restored {
+        Ok(name) => job.note(format!("restored the key {:?} as {name:?}", key.name)).await,
+        Err(error) => {
+            job.object_damaged(format!("the key {:?}", key.name), format!("cannot be restored: {error}")).await
+        }
+    }
+}
+
+/// Returns what has failed. A file system that lacks content is restored with the blocks that there are.
+async fn restore_files(
+    job: &Job,
+    (node, adder): (&dyn IpfsNode, &dyn Adder),
+    me: PeerId,
+    pin: &Pin,
+    is_dry_run: bool,
+) -> Result<Option<String>> {
+    let catalog = Catalog::load(job, Purpose::Restore).await?;
+    let mut reader = Reader::new(job, &catalog, pin);
+    if is_dry_run {
+        reader.skip_all().await?;
+        job.note(format!("would restore the mutable file system {}", pin.cid)).await;
+    } else {
+        // It protects the blocks until the file system does.
+        let mut ingest = adder.ingest(pin.clone(), vec![me]).await?;
+        send(&mut reader, &mut *ingest).await?;
+        match node.restore_root(pin.cid).await {
+            Ok(path) => job.note(format!("restored the mutable file system {} at {path}", pin.cid)).await,
+            Err(error) => return Ok(Some(error.to_string())),
+        }
+    }
+    Ok(reader.lack().map(|lack| format!("its content is incomplete: {lack}")))
+}
