@@ -7,15 +7,15 @@ use crate::job::{Job, Reports};
 use crate::location::{self, Locations};
 use crate::memory::PeerMemory;
 use crate::retention::Retention;
-use crate::source::Members;
+use crate::source::{Members, NODE_READ_WITHIN};
 use crate::status::{self, INHERITED, Inherited};
 use crate::{create, listed, nodes, prune, restore, schedule, verify};
 use async_trait::async_trait;
 use cluster_component::component::{Adder, Backups, Component, Started};
 use cluster_component::config::{Live, Settings};
-use cluster_component::errors::{ClusterError, StartError};
+use cluster_component::errors::{ClusterError, ConnectorError, StartError};
 use cluster_component::ipfs_node::IpfsNode;
-use cluster_component::ports::{Clock, Entropy};
+use cluster_component::ports::{Clock, Entropy, in_time};
 use cluster_component::rpc::{Caller, Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_types::Timestamp;
@@ -253,10 +253,10 @@ impl BackupComponent {
                 Ok(())
             }
             Task::Ordered(BackupOrder::Create, options) => {
-                self.create(job, config, history, options.takes_over).await?;
+                self.create(job, config, history, *options).await?;
                 history.set_restore(None).await
             }
-            Task::ScheduledBackup => self.create(job, config, history, false).await,
+            Task::ScheduledBackup => self.create(job, config, history, BackupOptions::default()).await,
             Task::Ordered(BackupOrder::Verify, _) => verify::run(job, history, None).await,
             Task::ScheduledCheck { share } => verify::run(job, history, Some(*share)).await,
             Task::Ordered(BackupOrder::Prune { keep, is_dry_run }, _) => {
@@ -305,7 +305,7 @@ impl BackupComponent {
         job: &Job,
         config: &BackupConfig,
         history: &History<PeerMemory>,
-        takes_over: bool,
+        options: BackupOptions,
     ) -> Result<()> {
         let rpc = &self.parts.rpc;
         // A peer that is still receiving the pinset, or is cut off, would save a part of it as the whole.
@@ -315,7 +315,7 @@ impl BackupComponent {
             location::check_is_mounted(config)?;
         }
         let members = Members::new(rpc.clone(), job).with_settings(self.parts.settings.clone());
-        let backup = create::run(job, history, &members, takes_over).await?;
+        let backup = create::run(job, history, &members, options).await?;
         tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
         Ok(())
     }
@@ -383,7 +383,11 @@ impl Backups for BackupComponent {
         self.offer_for(place).await
     }
 
-    async fn node_state(&self, key_name: &str) -> NodeState {
-        nodes::own_state(self.parts.node.as_deref(), &self.config.get(), key_name).await
+    async fn node_state(&self, key_name: &str) -> Result<NodeState, ClusterError> {
+        let Some(node) = &self.parts.node else { return Ok(NodeState::default()) };
+        let config = self.config.get();
+        let state = in_time(&*self.parts.clock, NODE_READ_WITHIN, nodes::own_state(&**node, &config, key_name)).await;
+        let hangs = || Err(ConnectorError::Unavailable("its node has not read them in time (check its disk)".into()));
+        Ok(state.unwrap_or_else(hangs)?)
     }
 }

@@ -3,17 +3,17 @@
 
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
-use crate::history::{History, Kind, Memory};
+use crate::history::{self, History, Kind, Memory};
 use crate::job::Job;
 use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, NODES, NODES_INCOMPLETE, PINS, RECORDS, Stored, VERSIONS};
-use crate::nodes::{self, Gathered};
+use crate::nodes::{self, Gathered, NodeId};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
 use crate::walk::{Walk, lacks_both, replaced_by};
-use cluster_types::backup::{Backup, BackupReport};
-use cluster_types::{Cid, PeerId, Pin, PinType, StateEntry};
+use cluster_types::backup::{Backup, BackupOptions, BackupReport};
+use cluster_types::{Cid, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -49,12 +49,11 @@ struct Creation<'a, S> {
     left_out: Cell<Option<Pin>>,
 }
 
-/// `takes_over`: the location is continued as it is, whoever has used it last.
 pub(crate) async fn run(
     job: &Job,
     history: &History<impl Memory>,
     source: &impl Source,
-    takes_over: bool,
+    BackupOptions { takes_over, forgets_node, .. }: BackupOptions,
 ) -> Result<Backup> {
     let id = job.new_id();
     let survey = history.survey(&job.bucket).await?;
@@ -72,7 +71,9 @@ pub(crate) async fn run(
     let mut listed = Table::new(&job.scratch)?;
     let pins = read_pins(job, source, &mut listed).await?;
     let records = Spool::new(job)?;
-    let saved = source.records(job.bucket.key.is_some()).await?;
+    let mut saved = source.records(job.bucket.key.is_some()).await?;
+    // So the list always exists, and a restore can tell a cluster without users from a list that is lost.
+    saved.insert(format!("{}id", history::PREFIX), id.clone().into_bytes());
     saved.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
     let catalog = Catalog::load(job, Purpose::Backup).await?;
     let this = Creation {
@@ -88,20 +89,21 @@ pub(crate) async fn run(
     };
     let save = async |packer: &Packer<'_>| {
         this.save_all(packer, pins, listed).await?;
-        let nodes = nodes::gather(job, history, source, &survey.backups).await?;
+        let nodes = nodes::gather(job, source, &survey.backups, forgets_node).await?;
         this.save_nodes(packer, &nodes).await?;
         Ok(nodes.failure)
     };
     let failure_of_nodes = packing(job, &id, &this.catalog, save).await?;
 
     let mut files = BTreeMap::new();
+    // The users come first, because the pins of an interrupted backup can be restored.
     for (kind, lines) in [
+        (RECORDS, records),
         (PINS, this.whole),
         (INCOMPLETE, this.incomplete),
         (VERSIONS, this.versions),
         (NODES, this.nodes),
         (NODES_INCOMPLETE, this.nodes_incomplete),
-        (RECORDS, records),
     ] {
         files.extend(upload(job, &id, kind, lines).await?);
     }
@@ -216,31 +218,31 @@ impl<S: Source> Creation<'_, S> {
     }
 
     async fn save_nodes(&self, packer: &Packer<'_>, gathered: &Gathered) -> Result<()> {
-        for (peer, node) in &gathered.nodes {
-            node.keys_entry(*peer).iter().try_for_each(|entry| self.nodes.add(entry))?;
+        for (id, node) in &gathered.nodes {
+            id.keys_entry(&node.keys).iter().try_for_each(|entry| self.nodes.add(entry))?;
             let Some(root) = node.files else { continue };
-            let (pin, lack) = self.save_files(packer, *peer, root).await?;
+            let (pin, lack) = self.save_files(packer, *id, root).await?;
             if lack.is_some() { &self.nodes_incomplete } else { &self.nodes }.add(&StateEntry::Pin(pin.clone()))?;
             let Some(lack) = lack else { continue };
-            if gathered.carried_files.contains(peer) {
-                self.job.note(format!("the {} lack content: {lack}", pin.options.name)).await;
-            } else {
-                let advice = "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`";
-                self.job.pin_failed(&pin, format!("{lack} ({advice})")).await;
-            }
+            let advice = match gathered.current.contains(id) {
+                true => "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`".into(),
+                false => format!("restore what is left, and run `backup create --forget-node {}`", id.peer),
+            };
+            self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
         }
         Ok(())
     }
 
     /// Returns what was saved of a file system, and what that lacks. If it has changed meanwhile, old blocks can have been collected.
-    async fn save_files(&self, packer: &Packer<'_>, peer: PeerId, root: Cid) -> Result<(Pin, Option<String>)> {
-        let mut pin = nodes::files_pin(peer, root);
+    async fn save_files(&self, packer: &Packer<'_>, id: NodeId, root: Cid) -> Result<(Pin, Option<String>)> {
+        let mut pin = id.files_pin(root);
         let mut lack = self.save_content(packer, &pin).await?;
         for _ in 1..READINGS_MAX {
             if lack.is_none() {
                 break;
             }
-            let current = self.source.node_state(peer, "").await.ok().and_then(|state| state.files.ok()?);
+            let current = self.source.node_state(id.peer, "").await.ok();
+            let current = current.filter(|state| state.generation == Some(id.generation)).and_then(|state| state.files);
             let Some(root) = current.filter(|root| *root != pin.cid) else { break };
             pin.cid = root;
             lack = self.save_content(packer, &pin).await?;

@@ -9,7 +9,6 @@
 //! backup/at/PLACE/failed/JOB   the error of the last job of a kind
 //! backup/restore               when a restore of everything began that has not ended
 //! backup/restorable            the pins without a copy whose content the backups have
-//! backup/restored/PEER         a digest of the keys and files of a peer that another one has got from a backup
 //! ```
 //!
 //! All values are JSON. PLACE is a hash that stands for a location.
@@ -27,7 +26,6 @@ pub(crate) const PREFIX: &str = "backup/";
 const MADE: &str = "backup/made/";
 const AT: &str = "backup/at/";
 const RESTORE: &str = "backup/restore";
-const RESTORED: &str = "backup/restored/";
 
 /// The most backups of a location that are remembered. Each report of health reads them.
 const MADE_MAX: usize = 1_000;
@@ -159,10 +157,6 @@ impl Remembered {
         self.get(RESTORE)
     }
 
-    pub(crate) fn restored_node(&self, peer: PeerId) -> Option<String> {
-        self.get(&format!("{RESTORED}{peer}"))
-    }
-
     /// The records of a backup. Peers can reach one location as several places.
     fn keys_of(&self, id: &str) -> impl Iterator<Item = &String> {
         let prefix = format!("{MADE}{id}/");
@@ -286,10 +280,6 @@ impl<M: Memory> History<M> {
 
     pub(crate) async fn set_restorable(&self, found: Restorable) -> Result<()> {
         self.change(vec![edit(Restorable::KEY.into(), Some(found).filter(|found| found.pins > 0))]).await
-    }
-
-    pub(crate) async fn set_restored_node(&self, peer: PeerId, digest: String) -> Result<()> {
-        self.change(vec![edit(format!("{RESTORED}{peer}"), Some(digest))]).await
     }
 
     fn key_of(&self, id: &str) -> String {

@@ -1,39 +1,47 @@
 //! What the embedded node of each peer has apart from pins: the keys of its names, and its mutable file system.
 //!
-//! Only one machine has these. So whatever a peer does not give, because it is down, gone or has lost it, is carried over from the
-//! previous backup, until another peer has restored it.
+//! Only one machine has these. So each backup has all nodes of the previous one, until an operator gives them up. A node's own
+//! answer replaces its entry, but a node that has lost anything begins a new generation, which is another entry.
 
 use crate::config::BackupConfig;
 use crate::encryption::Key;
 use crate::error::{Error, Result};
-use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::location;
 use crate::manifest::{NODES, Stored};
 use crate::source::Source;
-use cluster_component::ipfs_node::{ExportedKey, IpfsNode};
+use cluster_component::errors::ConnectorError;
+use cluster_component::ipfs_node::{ExportedKey, IpfsNode, NodeExport};
+use cluster_component::rpc::RpcErrorKind;
 use cluster_component::tasks::blocking;
 use cluster_types::backup::NodeState;
-use cluster_types::{Cid, PeerId, Pin, PinOptions, StateEntry};
+use cluster_types::{Cid, PeerId, Pin, PinOptions, StateEntry, Timestamp};
 use futures::future::join_all;
-use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The beginning of the record with the keys of a peer. It exists only in backups.
+/// The beginnings of the key of a record, and of the name of a pin. The peer and the generation follow.
 const KEYS: &str = "keys/";
+const FILES: &str = "files/";
 
-pub(crate) type Nodes = BTreeMap<PeerId, SavedNode>;
+/// One generation of the node of a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NodeId {
+    pub(crate) peer: PeerId,
+    pub(crate) generation: Timestamp,
+}
+
+pub(crate) type Nodes = BTreeMap<NodeId, SavedNode>;
 
 /// What a backup has of a node.
-#[derive(Clone, Default, Serialize)]
+#[derive(Default)]
 pub(crate) struct SavedNode {
     pub(crate) files: Option<Cid>,
     pub(crate) keys: Vec<SavedKey>,
 }
 
 /// The key and its last record are in hexadecimal.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct SavedKey {
     pub(crate) name: String,
     key: String,
@@ -43,29 +51,30 @@ pub(crate) struct SavedKey {
 #[derive(Default)]
 pub(crate) struct Gathered {
     pub(crate) nodes: Nodes,
-    /// The peers whose file systems are those of the previous backup.
-    pub(crate) carried_files: BTreeSet<PeerId>,
-    /// What a member has, and cannot give.
+    /// Those that have answered.
+    pub(crate) current: BTreeSet<NodeId>,
+    /// What the backup should have, and lacks.
     pub(crate) failure: Option<String>,
 }
 
-impl SavedNode {
-    pub(crate) fn keys_entry(&self, peer: PeerId) -> Option<StateEntry> {
-        (!self.keys.is_empty()).then(|| StateEntry::Record(format!("{KEYS}{peer}"), json(&self.keys)))
+impl NodeId {
+    /// The line that stands for its file system.
+    pub(crate) fn files_pin(self, root: Cid) -> Pin {
+        let options = PinOptions { name: self.name(FILES), ..PinOptions::default() };
+        Pin { allocations: vec![self.peer], ..Pin::new(root, options) }
     }
 
-    pub(crate) fn digest(&self) -> String {
-        hex::encode(digest(&SHA256, &json(self)))
+    pub(crate) fn keys_entry(self, keys: &[SavedKey]) -> Option<StateEntry> {
+        (!keys.is_empty()).then(|| StateEntry::Record(self.name(KEYS), json(&keys)))
     }
 
-    /// `None` if it has nothing.
-    pub(crate) fn describe(&self) -> Option<&'static str> {
-        match (self.files, self.keys.is_empty()) {
-            (Some(_), false) => Some("the keys and the mutable file system"),
-            (Some(_), true) => Some("the mutable file system"),
-            (None, false) => Some("the keys"),
-            (None, true) => None,
-        }
+    fn name(self, prefix: &str) -> String {
+        format!("{prefix}{}/{}", self.peer, self.generation)
+    }
+
+    fn parse(name: &str, prefix: &str) -> Option<Self> {
+        let (peer, generation) = name.strip_prefix(prefix)?.split_once('/')?;
+        Some(Self { peer: peer.parse().ok()?, generation: generation.parse().ok()? })
     }
 }
 
@@ -80,50 +89,54 @@ impl SavedKey {
     }
 }
 
-/// The line that stands for a file system.
-pub(crate) fn files_pin(peer: PeerId, root: Cid) -> Pin {
-    let options = PinOptions { name: format!("files of the peer {peer}"), ..PinOptions::default() };
-    Pin { allocations: vec![peer], ..Pin::new(root, options) }
-}
-
-/// Reads the lines of a backup. Those of another form are ignored.
+/// Reads the lines of a backup. A later one replaces an earlier one, and those of another form are ignored.
 pub(crate) fn parse(entries: impl IntoIterator<Item = StateEntry>) -> Nodes {
     let mut nodes = Nodes::new();
     for entry in entries {
-        match entry {
-            StateEntry::Pin(Pin { cid, allocations, .. }) if allocations.len() == 1 => {
-                nodes.entry(allocations[0]).or_default().files = Some(cid);
-            }
-            StateEntry::Record(key, value) => {
-                let peer = key.strip_prefix(KEYS).and_then(|peer| peer.parse().ok());
-                if let Some((peer, keys)) = peer.zip(serde_json::from_slice(&value).ok()) {
-                    nodes.entry(peer).or_default().keys = keys;
-                }
-            }
-            _ => {}
+        if let StateEntry::Pin(pin) = &entry
+            && let Some(id) = NodeId::parse(&pin.options.name, FILES)
+        {
+            nodes.entry(id).or_default().files = Some(pin.cid);
+        } else if let StateEntry::Record(key, value) = &entry
+            && let Some((id, keys)) = NodeId::parse(key, KEYS).zip(serde_json::from_slice(value).ok())
+        {
+            nodes.entry(id).or_default().keys = keys;
         }
     }
     nodes
 }
 
+/// The valid lines about the nodes in a backup. Damage is reported.
+pub(crate) async fn salvage(job: &Job, backup: &Stored) -> Result<Vec<StateEntry>> {
+    let mut entries = Vec::new();
+    for file in backup.files(NODES) {
+        entries.extend(backup.salvage(job, file).await?);
+    }
+    Ok(entries)
+}
+
 /// The answer of this peer to the one that makes a backup.
-pub(crate) async fn own_state(node: Option<&dyn IpfsNode>, config: &BackupConfig, key_name: &str) -> NodeState {
-    let Some(node) = node else { return NodeState { files: Ok(None), keys: Ok(None), key_count: 0 } };
-    let files = node.stored_root().await.map_err(|error| error.to_string());
-    let exported = node.export_keys().await;
-    let key_count = exported.iter().flatten().flatten().count() as u64;
-    let keys = match exported {
-        _ if key_name.is_empty() => Ok(None),
-        Err(error) => Err(error.to_string()),
-        Ok(None) => Ok(None),
-        Ok(Some(keys)) if keys.is_empty() => Ok(Some(String::new())),
-        Ok(Some(keys)) => match blocking(|| location::key(config)) {
-            Ok(Some(key)) if key.name() == key_name => Ok(Some(seal(&key, keys))),
-            Ok(_) => Err("it lacks the key of the backups (copy that to its backup.key_file)".into()),
-            Err(error) => Err(error.to_string()),
-        },
-    };
-    NodeState { files, keys, key_count }
+pub(crate) async fn own_state(
+    node: &dyn IpfsNode,
+    config: &BackupConfig,
+    key_name: &str,
+) -> Result<NodeState, ConnectorError> {
+    let mut state = NodeState::default();
+    let Some(NodeExport { generation, files, keys, error }) = node.export().await? else { return Ok(state) };
+    state.generation = Some(generation);
+    state.files = files;
+    state.key_count = keys.len() as u64;
+    if key_name.is_empty() {
+        return Ok(state);
+    }
+    state.error = error.map(|error| error.to_string());
+    match blocking(|| location::key(config)) {
+        _ if keys.is_empty() => state.keys = Some(String::new()),
+        Ok(Some(key)) if key.name() == key_name => state.keys = Some(seal(&key, keys)),
+        Ok(_) => state.error = Some("it lacks the key of the backups (copy that to its backup.key_file)".into()),
+        Err(error) => state.error = Some(error.to_string()),
+    }
+    Ok(state)
 }
 
 pub(crate) fn seal(key: &Key, keys: Vec<ExportedKey>) -> String {
@@ -131,86 +144,104 @@ pub(crate) fn seal(key: &Key, keys: Vec<ExportedKey>) -> String {
 }
 
 /// An empty text stands for no keys.
-fn unseal(key: Option<&Key>, sealed: &str) -> Result<Vec<SavedKey>, String> {
+fn unseal(key: Option<&Key>, sealed: &str) -> Option<Vec<SavedKey>> {
     if sealed.is_empty() {
-        return Ok(Vec::new());
+        return Some(Vec::new());
     }
-    let plain = key.zip(hex::decode(sealed).ok()).map(|(key, bytes)| key.decrypt(&bytes));
-    plain.and_then(|plain| serde_json::from_slice(&plain.bytes).ok()).ok_or_else(|| "its answer is invalid".into())
+    serde_json::from_slice(&key?.decrypt(&hex::decode(sealed).ok()?).bytes).ok()
 }
 
-/// Asks all members. `backups` are the earlier ones, the oldest first.
+/// Asks all members. `backups` are the earlier ones, the oldest first; nothing of the peer `forgotten` is taken from them.
 pub(crate) async fn gather(
     job: &Job,
-    history: &History<impl Memory>,
     source: &impl Source,
     backups: &[Stored],
+    forgotten: Option<PeerId>,
 ) -> Result<Gathered> {
-    let remembered = history.read().await?;
-    let mut carried = previous(job, backups).await?;
-    carried.retain(|peer, node| remembered.restored_node(*peer) != Some(node.digest()));
-    let key = job.bucket.key.as_ref();
-    let key_name = key.map(Key::name).unwrap_or_default();
-    let ask = async |peer| (peer, source.node_state(peer, &key_name).await);
     let mut all = Gathered::default();
+    all.read_previous(job, backups).await?;
+    all.nodes.retain(|id, _| Some(id.peer) != forgotten);
+    let key_name = job.bucket.key.as_ref().map(Key::name).unwrap_or_default();
+    let ask = async |peer| (peer, source.node_state(peer, &key_name).await);
     for (peer, answer) in join_all(source.members().await?.into_iter().map(ask)).await {
-        let state = match answer {
-            Ok(state) => state,
+        match answer {
+            Ok(state) => all.add(job, peer, state).await,
             // Peers of the reference and of earlier versions do not have the call.
-            Err(error) if error.is_unknown_call() => continue,
-            Err(error) => {
-                job.note(format!("cannot ask the peer {peer} for keys of names and a mutable file system: {error}"))
-                    .await;
-                continue;
+            Err(error) if error.is_unknown_call() => {}
+            // `health` reports such a member anyway.
+            Err(error) if matches!(error.kind, RpcErrorKind::Unreachable | RpcErrorKind::NotReady) => {
+                job.note(format!("cannot ask the peer {peer} for its keys and its mutable file system: {error}")).await;
             }
-        };
-        let earlier = carried.entry(peer).or_default();
-        let node = all.nodes.entry(peer).or_default();
-        let keys = state.keys.and_then(|keys| keys.map(|sealed| unseal(key, &sealed)).transpose());
-        for (what, error) in [("mutable file system", state.files.as_ref().err()), ("keys", keys.as_ref().err())] {
-            let Some(error) = error else { continue };
-            job.object_damaged(format!("the {what} of the peer {peer}"), format!("cannot be saved: {error}")).await;
-            all.failure = Some(format!("the last backup lacks the current {what} of the peer {peer}: {error}"));
+            Err(error) => all.fail(job, format!("the keys and files of the peer {peer}"), &error.message).await,
         }
-        if let Ok(Some(root)) = state.files {
-            node.files = Some(root);
-            earlier.files = None;
+    }
+    all.nodes.retain(|_, node| node.files.is_some() || !node.keys.is_empty());
+    for peer in BTreeSet::from_iter(all.nodes.keys().filter(|id| !all.current.contains(id)).map(|id| id.peer)) {
+        job.note(format!(
+            "keys or files of the peer {peer} are kept from earlier backups (`backup restore --node {peer}` gives them to a peer, \
+             and `backup create --forget-node {peer}` gives them up)"
+        ))
+        .await;
+    }
+    Ok(all)
+}
+
+impl Gathered {
+    /// Takes the nodes of the latest finished backup. If that is damaged, the ones before it fill the gaps. An unreadable list
+    /// fails the job, because it can be whole.
+    async fn read_previous(&mut self, job: &Job, backups: &[Stored]) -> Result<()> {
+        let mut lists = Vec::new();
+        for backup in backups.iter().rev().filter(|backup| backup.manifest.is_some()) {
+            let mut is_whole = backup.intact_manifest().is_some();
+            for file in backup.files(NODES) {
+                lists.push(match backup.read(&job.bucket, file).await {
+                    Err(Error::Damaged { name, problem }) => {
+                        is_whole = false;
+                        let advice = "see `backup restore --node PEER --dry-run`";
+                        self.failure = Some(format!(
+                            "the last backup can lack keys or files of former peers: {name} {problem} ({advice})"
+                        ));
+                        backup.salvage(job, file).await?
+                    }
+                    read => read?,
+                });
+            }
+            if is_whole {
+                break;
+            }
         }
-        if let Ok(Some(keys)) = keys {
-            node.keys = keys;
-            earlier.keys.clear();
+        self.nodes = parse(lists.into_iter().rev().flatten());
+        Ok(())
+    }
+
+    async fn add(&mut self, job: &Job, peer: PeerId, state: NodeState) {
+        let Some(id) = state.generation.map(|generation| NodeId { peer, generation }) else { return };
+        self.current.insert(id);
+        let node = self.nodes.entry(id).or_default();
+        node.files = state.files.or(node.files);
+        let mut error = state.error;
+        match state.keys.map(|sealed| unseal(job.bucket.key.as_ref(), &sealed)) {
+            Some(Some(keys)) => {
+                // A key that cannot be read was not removed.
+                node.keys.retain(|earlier| error.is_some() && keys.iter().all(|key| key.key != earlier.key));
+                node.keys.extend(keys);
+            }
+            Some(None) => error = Some("its answer is invalid".into()),
+            None => {}
         }
-        if key.is_none() && state.key_count > 0 {
+        if let Some(error) = error {
+            self.fail(job, format!("keys of the peer {peer}"), &error).await;
+        } else if job.bucket.key.is_none() && state.key_count > 0 {
             let count = state.key_count;
             job.note(format!("keys of names at the peer {peer} that are left out without backup.key_file: {count}"))
                 .await;
         }
     }
-    for (peer, earlier) in carried {
-        let Some(what) = earlier.describe() else { continue };
-        let advice = format!("`backup restore --node {peer}` gives that to a peer");
-        job.note(format!("kept from an earlier backup: {what} of the peer {peer} ({advice})")).await;
-        all.carried_files.extend(earlier.files.map(|_| peer));
-        let node = all.nodes.entry(peer).or_default();
-        node.files = node.files.or(earlier.files);
-        node.keys.extend(earlier.keys);
-    }
-    Ok(all)
-}
 
-/// Those of the latest finished backup whose lists are whole. An unreadable one fails the job, because it can be whole.
-async fn previous(job: &Job, backups: &[Stored]) -> Result<Nodes> {
-    'backups: for backup in backups.iter().rev().filter(|backup| backup.intact_manifest().is_some()) {
-        let mut entries = Vec::new();
-        for file in backup.files(NODES) {
-            match backup.read(&job.bucket, file).await {
-                Err(Error::Damaged { .. }) => continue 'backups,
-                read => entries.extend(read?),
-            }
-        }
-        return Ok(parse(entries));
+    async fn fail(&mut self, job: &Job, what: String, error: &str) {
+        self.failure = Some(format!("the last backup could not save {what}: {error}"));
+        job.object_damaged(what, format!("cannot be saved: {error}")).await;
     }
-    Ok(Nodes::new())
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {

@@ -67,26 +67,25 @@ impl Retention {
 type Period = fn(&str) -> String;
 
 /// The backups around each sharp shrinkage: the first that has less than half of the pins or of the content of an earlier one, that
-/// one, and the steps of the decline before it. With these, the next prune finds the same. An incomplete backup does not stand in for
+/// one, and the largest since the previous shrinkage, from which the decline began. With these, the next prune finds the same. An incomplete backup does not stand in for
 /// a complete one.
 pub(crate) fn around_shrinkages<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
     let mut befores = BTreeSet::new();
+    let mut afters = BTreeSet::new();
     let mut kept = BTreeSet::new();
     for (at, after) in all.iter().enumerate() {
-        let larger = || (0..at).rev().filter(|it| all[*it].exceeds(after, 2));
+        let larger = || (0..at).rev().filter(|it| all[*it].exceeds(after));
         for before in larger().next().into_iter().chain(larger().find(|it| all[*it].is_complete)) {
             if !befores.insert(before) {
                 continue;
             }
             kept.extend([all[before].id, after.id]);
-            let mut peak = &all[before];
-            for earlier in all[..before].iter().rev() {
-                if earlier.exceeds(peak, 1) {
-                    kept.insert(earlier.id);
-                    peak = earlier;
-                } else if peak.exceeds(earlier, 1) {
-                    break;
-                }
+            let since = afters.range(..=before).next_back().copied().unwrap_or(0);
+            afters.insert(at);
+            for only_complete in [false, true] {
+                let earlier = || all[since..=before].iter().filter(|it| it.is_complete || !only_complete);
+                let peaks = [earlier().max_by_key(|it| it.pins), earlier().max_by_key(|it| it.content_bytes)];
+                kept.extend(peaks.into_iter().flatten().map(|it| it.id));
             }
         }
     }
@@ -94,10 +93,10 @@ pub(crate) fn around_shrinkages<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
 }
 
 impl Finished<'_> {
-    /// Whether it has more than so many times the pins or the content of another one.
-    fn exceeds(&self, other: &Self, times: u64) -> bool {
+    /// Whether it has more than twice the pins or the content of another one.
+    fn exceeds(&self, other: &Self) -> bool {
         let is_more =
-            |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(a, b)| a > b.saturating_mul(times));
+            |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(a, b)| a > b.saturating_mul(2));
         is_more(self.pins, other.pins) || is_more(self.content_bytes, other.content_bytes)
     }
 }
@@ -163,6 +162,15 @@ mod tests {
         let kept = Retention { last: 2, ..Retention::default() }.kept(&all);
 
         assert_eq!(dates(kept), ["19700102", "19700103", "19700105", "19700106"]);
+    }
+
+    #[test]
+    fn the_peak_before_a_decline_stays_although_pins_are_added_during_it() {
+        let ids = ids(0..7);
+        let sizes = ids.iter().zip([500, 2, 20, 11, 12, 5, 5]);
+        let all = Vec::from_iter(sizes.map(|(id, pins)| Finished { pins: Some(pins), ..complete(id) }));
+
+        assert_eq!(around_shrinkages(&all), BTreeSet::from([0, 1, 2, 4, 5].map(|at| ids[at].as_str())));
     }
 
     #[test]

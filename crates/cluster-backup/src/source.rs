@@ -29,7 +29,8 @@ const BATCH_WITHIN: Duration = Duration::from_secs(300);
 const FETCHED_WITHIN: Duration = Duration::from_secs(60);
 const FETCHED_AT_ONCE: usize = 8;
 
-/// How long a peer can take to read the keys of its node.
+/// How long a node can take to read its keys. The caller waits longer, and so can tell a disk that hangs from a peer that is down.
+pub(crate) const NODE_READ_WITHIN: Duration = Duration::from_secs(20);
 const NODE_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) trait Source {

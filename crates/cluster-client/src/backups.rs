@@ -24,12 +24,15 @@ impl Client {
         self.list(Ask::post("/backups")).await
     }
 
-    /// Makes a backup, also if another cluster has used the location last, or backups have vanished from it.
+    /// Makes a backup. `parameters` are those of `POST /backups`, such as `("take-over", "true")`.
     ///
     /// # Errors
     /// As [`create_backup`](Self::create_backup).
-    pub async fn take_over_backups(&self) -> Result<Values<BackupReport>, ClientError> {
-        self.list(Ask::post("/backups?take-over=true")).await
+    pub async fn create_backup_with(
+        &self,
+        parameters: &[(String, String)],
+    ) -> Result<Values<BackupReport>, ClientError> {
+        self.list(Ask::post(format!("/backups?{}", query(parameters)))).await
     }
 
     /// Reads and checks all backups.

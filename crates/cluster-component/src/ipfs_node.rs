@@ -25,6 +25,9 @@ pub trait IpfsNode: Keys + Files + IpfsNetwork {
     /// Walks over the blocks of a DAG, and fetches none. In a large DAG, a block can come more than once.
     fn survey(&self, root: Cid) -> BoxStream<'static, Result<Surveyed, ConnectorError>>;
 
+    /// Its keys and the root of its mutable file system, for a backup. `None` if it has never had any.
+    async fn export(&self) -> Result<Option<NodeExport>, ConnectorError>;
+
     /// Its settings, under the keys of Kubo's configuration.
     fn settings(&self) -> serde_json::Value;
 }
@@ -64,9 +67,6 @@ pub trait Keys: Send + Sync + 'static {
     /// Renames a key. Returns also whether it has replaced another one, which needs `force`.
     async fn rename_key(&self, from: String, to: String, force: bool) -> Result<(PeerId, bool), ConnectorError>;
 
-    /// All keys, the node's own only if it has published with that. `None` if it has never had any.
-    async fn export_keys(&self) -> Result<Option<Vec<ExportedKey>>, ConnectorError>;
-
     /// Adds a key unless the node has it, and publishes its name again, never with an older record than is known. Returns the name
     /// of the key, which differs if another key has the exported one.
     async fn restore_key(&self, key: ExportedKey) -> Result<String, ConnectorError>;
@@ -86,6 +86,20 @@ pub trait Keys: Send + Sync + 'static {
 
     /// As [`Content::lookup`](crate::content::Content::lookup), with these limits for a search in the DHT.
     async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError>;
+}
+
+/// What only one node has.
+#[allow(missing_debug_implementations)] // It has secrets.
+pub struct NodeExport {
+    /// When the node was first exported after the last loss of its datastore, its identity or its folder of keys. What an earlier
+    /// export with the same time had, and this one lacks, was removed on purpose.
+    pub generation: Timestamp,
+    /// The root of the mutable file system, if that was ever changed.
+    pub files: Option<Cid>,
+    /// The node's own key is among them only if it has published with that.
+    pub keys: Vec<ExportedKey>,
+    /// Why other keys cannot be read.
+    pub error: Option<ConnectorError>,
 }
 
 /// A key, with what another node needs to continue its IPNS name.
@@ -145,9 +159,6 @@ pub struct Publication {
 pub trait Files: Send + Sync + 'static {
     /// The CID of the directory `/`.
     async fn root(&self) -> Result<Cid, ConnectorError>;
-
-    /// The same, without reading a block. `None` if the file system was never changed.
-    async fn stored_root(&self) -> Result<Option<Cid>, ConnectorError>;
 
     /// Brings back an earlier root, whose block must be stored. It becomes `/` if that is empty, and otherwise a directory in it.
     /// Returns its path.

@@ -1,7 +1,6 @@
 //! The node's side of the commands that do not concern pins or content: keys, names, files, blocks and the network.
 
 use crate::content::EmbeddedContent;
-use crate::files::stored_root;
 use crate::node::Node;
 use crate::roots::Scope;
 use crate::store::BlockError;
@@ -11,8 +10,8 @@ use bytes::Bytes;
 use cluster_component::content::{ContentBytes, NameTarget};
 use cluster_component::errors::{ConnectorError, NetError};
 use cluster_component::ipfs_node::{
-    Connection, Edit, ExportedKey, FileWrite, Files, IpfsNetwork, IpfsNode, Keys, NameSearch, NewKey, Publication,
-    Removal, Surveyed, Traffic,
+    Connection, Edit, ExportedKey, FileWrite, Files, IpfsNetwork, IpfsNode, Keys, NameSearch, NewKey, NodeExport,
+    Publication, Removal, Surveyed, Traffic,
 };
 use cluster_types::{Cid, Multiaddr, PeerId};
 use futures::StreamExt;
@@ -37,6 +36,10 @@ impl IpfsNode for EmbeddedContent {
 
     fn survey(&self, root: Cid) -> BoxStream<'static, Result<Surveyed, ConnectorError>> {
         crate::listing::survey(std::sync::Arc::clone(&self.node), root)
+    }
+
+    async fn export(&self) -> Result<Option<NodeExport>, ConnectorError> {
+        self.node.blocking(Node::export).await
     }
 
     fn settings(&self) -> serde_json::Value {
@@ -91,10 +94,6 @@ impl Keys for EmbeddedContent {
         self.node.blocking(move |node| node.own.keys.rename(&from, &to, force)).await
     }
 
-    async fn export_keys(&self) -> Result<Option<Vec<ExportedKey>>, ConnectorError> {
-        self.node.blocking(Node::export_keys).await
-    }
-
     async fn restore_key(&self, key: ExportedKey) -> Result<String, ConnectorError> {
         self.node.restore_key(key).await
     }
@@ -124,10 +123,6 @@ impl Keys for EmbeddedContent {
 impl Files for EmbeddedContent {
     async fn root(&self) -> Result<Cid, ConnectorError> {
         self.node.files_root().await
-    }
-
-    async fn stored_root(&self) -> Result<Option<Cid>, ConnectorError> {
-        self.node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await
     }
 
     async fn restore_root(&self, root: Cid) -> Result<String, ConnectorError> {

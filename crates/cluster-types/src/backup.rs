@@ -36,6 +36,8 @@ pub struct BackupOptions {
     pub only_lost: bool,
     /// A restore changes no pin, and only gives the embedded node the keys and the mutable file system that this peer had.
     pub only_node: Option<PeerId>,
+    /// A backup carries no keys and files of this peer over from earlier backups.
+    pub forgets_node: Option<PeerId>,
 }
 
 /// What to restore, and how. The default is everything in the latest backup.
@@ -189,15 +191,21 @@ pub enum BackupOffer {
     Unable,
 }
 
-/// What the embedded node of a peer has apart from pins, for a backup. `None`: it has never had any. An error: it cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// What the embedded node of a peer has apart from pins, for a backup. The default is a peer that has nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
 pub struct NodeState {
+    /// A time that changes whenever the node has lost its datastore or its keys.
+    pub generation: Option<Timestamp>,
     /// The root of its mutable file system.
-    pub files: Result<Option<Cid>, String>,
-    /// The keys of its names, encrypted with the peer's own key for backups, in hexadecimal. `None` if no such key was named.
-    pub keys: Result<Option<String>, String>,
+    pub files: Option<Cid>,
+    /// The keys of its names, encrypted with the peer's own key for backups, in hexadecimal. `None`: they are not sent.
+    pub keys: Option<String>,
     /// The number of these keys, also if they are not sent.
     pub key_count: u64,
+    /// Why some or all keys are missing.
+    pub error: Option<String>,
 }
 
 /// The pins without a copy whose content was found in the backups. It is the JSON of a record of the cluster.

@@ -1,7 +1,9 @@
 //! The routes below `/backups`. The location is that of the settings: a request cannot choose it.
 
 use super::answer::{self, Answer};
-use super::parameters::backup::{AT, CID, ID, KEEP, LOST, NODE, REPLICATION, SETTINGS, TAKE_OVER, USER, USERS};
+use super::parameters::backup::{
+    AT, CID, FORGET_NODE, ID, KEEP, LOST, NODE, REPLICATION, SETTINGS, TAKE_OVER, USER, USERS,
+};
 use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use super::trash;
@@ -28,6 +30,8 @@ pub(super) async fn begin(api: &RestApi, route: Route, request: &ApiRequest) -> 
     options.only_lost = matches!(order, BackupOrder::Restore(_)) && LOST.read(&request.query)?;
     let node = NODE.given(&request.query).filter(|_| matches!(order, BackupOrder::Restore(_)));
     options.only_node = node.map(peer_id::parse).transpose().map_err(|_| NODE.invalid("the ID of a peer"))?;
+    let node = FORGET_NODE.given(&request.query).filter(|_| order == BackupOrder::Create);
+    options.forgets_node = node.map(peer_id::parse).transpose().map_err(|_| FORGET_NODE.invalid("the ID of a peer"))?;
     let failure = |error: RpcError| answer::failure(&error);
     let (job, mut reports) = api.rpc.call::<Backups::Run>(Target::Local, (order, options)).await.map_err(failure)?;
     let first = reports.try_next().await.map_err(failure)?;

@@ -227,12 +227,14 @@ pub(super) mod backup {
         flag("lost", "Only bring the content of the pins that have no copy, from any backup");
     pub(crate) const NODE: Parameter<Text> =
         text("node", "Only give the embedded node the keys and the mutable file system of the peer with this ID");
+    pub(crate) const FORGET_NODE: Parameter<Text> =
+        text("forget-node", "Carry no keys and files of the peer with this ID over from earlier backups");
     pub(crate) const TAKE_OVER: Parameter<Boolean> = flag(
         "take-over",
         "Continue the location as it is, also if another cluster has used it last, or backups have vanished",
     );
 
-    pub(crate) const CREATE: Group = &[&TAKE_OVER];
+    pub(crate) const CREATE: Group = &[&TAKE_OVER, &FORGET_NODE];
     pub(crate) const PRUNE: Group = &[&KEEP, &DRY_RUN];
     pub(crate) const RESTORE: Group = &[&ID, &AT, &CID, &USER, &REPLICATION, &USERS, &SETTINGS, &LOST, &NODE, &DRY_RUN];
 }

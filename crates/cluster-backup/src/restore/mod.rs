@@ -16,7 +16,7 @@ use self::claims::Claims;
 use self::pins::Restorer;
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
-use crate::history::{History, Memory};
+use crate::history::{History, Memory, Survey};
 use crate::job::Job;
 use crate::manifest::{self, MANIFEST, PINS, Stored, VERSIONS};
 use crate::verify;
@@ -43,16 +43,7 @@ pub(crate) async fn run(
     let files = files_to_read(job, backup, order).await?;
     job.accept();
     job.expect_more(if is_search(order) { order.cids.len() as u64 } else { backup.summary().pins });
-    job.report(BackupReport::Backup(backup.summary())).await;
-    job.unless_damaged(backup.check_is_finished()).await?;
-    if order.backup.is_none() && order.at.is_none() {
-        for Stored { id, .. } in later.iter().filter(|backup| !backup.files(PINS).is_empty()) {
-            job.note(format!("the later backup {id} has no manifest: `--backup {id}` restores what it has")).await;
-        }
-        for id in survey.vanished_after(backup) {
-            job.object_damaged(manifest::path(id, MANIFEST), "is missing, so an earlier backup is restored").await;
-        }
-    }
+    report_choice(job, &survey, (backup, later), order).await?;
     let is_remembered = !is_search(order) && !order.is_dry_run;
     if is_remembered {
         history.set_restore(Some(job.started_at)).await?;
@@ -65,6 +56,26 @@ pub(crate) async fn run(
     }
     if is_remembered {
         history.set_restore(None).await?;
+    }
+    Ok(())
+}
+
+/// Names the backup, and says if it is not whole, or not the latest one that there should be.
+async fn report_choice(
+    job: &Job,
+    survey: &Survey,
+    (backup, later): (&Stored, &[Stored]),
+    order: &RestoreOrder,
+) -> Result<()> {
+    job.report(BackupReport::Backup(backup.summary())).await;
+    job.unless_damaged(backup.check_is_finished()).await?;
+    if order.backup.is_none() && order.at.is_none() {
+        for Stored { id, .. } in later.iter().filter(|backup| !backup.files(PINS).is_empty()) {
+            job.note(format!("the later backup {id} has no manifest: `--backup {id}` restores what it has")).await;
+        }
+        for id in survey.vanished_after(backup) {
+            job.object_damaged(manifest::path(id, MANIFEST), "is missing, so an earlier backup is restored").await;
+        }
     }
     Ok(())
 }

@@ -8,11 +8,12 @@ use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::manifest::{NODES, Stored};
-use crate::nodes::{self, Nodes, SavedKey};
+use crate::nodes::{self, SavedKey};
 use cluster_component::component::Adder;
 use cluster_component::ipfs_node::IpfsNode;
-use cluster_types::backup::{BackupReport, RestoreOrder};
+use cluster_types::backup::RestoreOrder;
 use cluster_types::{PeerId, Pin};
+use std::collections::BTreeSet;
 
 pub(crate) async fn run(
     job: &Job,
@@ -22,51 +23,50 @@ pub(crate) async fn run(
     peer: PeerId,
 ) -> Result<()> {
     let survey = history.survey(&job.bucket).await?;
-    let (backup, _) = super::choose(&survey.backups, order)?;
-    if job.bucket.key.is_some() {
-        // Only the manifest shows that the keys are ours.
-        backup.check_is_finished()?;
-    }
-    let mut entries = Vec::new();
+    let (backup, later) = super::choose(&survey.backups, order)?;
+    let mut is_damaged = false;
+    let mut others = BTreeSet::new();
     for file in backup.files(NODES) {
-        entries.extend(backup.read(&job.bucket, file).await?);
+        // Damage is reported below.
+        let ids = backup.read(&job.bucket, file).await.map(|entries| nodes::parse(entries).into_keys());
+        is_damaged |= ids.is_err();
+        others.extend(ids.into_iter().flatten().map(|id| id.peer));
     }
-    let mut all = nodes::parse(entries);
-    let Some(saved) = all.remove(&peer) else { return Err(no_such_node(backup, peer, &all)) };
+    if !is_damaged && !others.contains(&peer) {
+        return Err(no_such_node(backup, peer, &others));
+    }
     job.accept();
-    job.report(BackupReport::Backup(backup.summary())).await;
-    for key in &saved.keys {
-        restore_key(job, node, key, order.is_dry_run).await;
+    super::report_choice(job, &survey, (backup, later), order).await?;
+    let mut saved = nodes::parse(nodes::salvage(job, backup).await?);
+    saved.retain(|id, _| id.peer == peer);
+    if saved.is_empty() {
+        return Err(no_such_node(backup, peer, &others));
     }
-    if let Some(root) = saved.files {
-        let pin = nodes::files_pin(peer, root);
+    // The latest generation gets the names of its keys, and `/`.
+    for (id, saved) in saved.iter().rev() {
+        for key in &saved.keys {
+            restore_key(job, node, key, order.is_dry_run).await;
+        }
+        let Some(pin) = saved.files.map(|root| id.files_pin(root)) else { continue };
         if let Some(error) = restore_files(job, (node, adder), history.me, &pin, order.is_dry_run).await? {
             job.pin_failed(&pin, error).await;
         }
-    }
-    let totals = job.totals();
-    if peer != history.me && !order.is_dry_run && totals.pins_failed + totals.objects_damaged == 0 {
-        history.set_restored_node(peer, saved.digest()).await?;
     }
     Ok(())
 }
 
 /// Says what a restore of everything leaves in the backup.
 pub(super) async fn announce(job: &Job, backup: &Stored) -> Result<()> {
-    let mut entries = Vec::new();
-    for file in backup.files(NODES) {
-        entries.extend(backup.salvage(job, file).await?);
-    }
-    for (peer, node) in nodes::parse(entries) {
-        let Some(what) = node.describe() else { continue };
-        let advice = format!("run `backup restore --node {peer}` at the peer that should have that");
-        job.note(format!("not restored: {what} of the peer {peer} ({advice})")).await;
+    let saved = nodes::parse(nodes::salvage(job, backup).await?);
+    for peer in BTreeSet::from_iter(saved.keys().map(|id| id.peer)) {
+        let advice = format!("run `backup restore --node {peer}` at the peer that should have them");
+        job.note(format!("the keys and files of the peer {peer} are not restored ({advice})")).await;
     }
     Ok(())
 }
 
-fn no_such_node(backup: &Stored, peer: PeerId, others: &Nodes) -> Error {
-    let peers = Vec::from_iter(others.keys().map(PeerId::to_string)).join(", ");
+fn no_such_node(backup: &Stored, peer: PeerId, others: &BTreeSet<PeerId>) -> Error {
+    let peers = Vec::from_iter(others.iter().map(PeerId::to_string)).join(", ");
     let others = if peers.is_empty() { String::new() } else { format!(", only of {peers}") };
     Error::Invalid(format!(
         "the backup {} has neither keys nor a mutable file system of the peer {peer}{others} (choose another backup with --at or --backup)",

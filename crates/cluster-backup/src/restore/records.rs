@@ -76,6 +76,10 @@ async fn read(job: &Job, backup: &Stored) -> Result<Option<Records>> {
         job.note("users and settings are left out: without the manifest, nothing shows that they are unchanged").await;
         return Ok(None);
     }
+    if backup.intact_manifest().is_none() && backup.files(RECORDS).is_empty() {
+        job.note("users and settings are left out: the backup has neither their list nor a manifest").await;
+        return Ok(None);
+    }
     let mut records = Records::new();
     for file in backup.files(RECORDS) {
         let Some(entries) = job.unless_damaged(backup.read(&job.bucket, file).await).await? else { return Ok(None) };

@@ -111,7 +111,7 @@ async fn a_location_of_version_1_is_continued_by_its_peer_without_another_upload
     upgraded.create(1).await.unwrap_err();
     let history = History { inherited: Some(first.started_at), ..upgraded.history() };
 
-    let second = create::run(&upgraded.job(0).0, &history, &upgraded, false).await.unwrap();
+    let second = create::run(&upgraded.job(0).0, &history, &upgraded, Default::default()).await.unwrap();
 
     assert_eq!((second.uploaded_bytes, upgraded.finished().await), (0, vec![first.id, second.id]));
     assert_eq!(upgraded.read_back().await, 2);

@@ -2,88 +2,118 @@
 
 use super::world::{World, block, blocks_of, pin};
 use crate::manifest::{self, NODES};
-use crate::nodes::{self, SavedNode};
+use crate::nodes;
 use cluster_component::ipfs_node::ExportedKey;
 use cluster_types::backup::{BackupState, NodeState};
-use cluster_types::{Cid, PeerId};
+use cluster_types::{Cid, PeerId, Timestamp};
 use std::time::Duration;
 
-const EMPTY: NodeState = NodeState { files: Ok(None), keys: Ok(None), key_count: 0 };
+/// The roots and the names of the keys that a backup has of a peer.
+type Saved = (Vec<Cid>, Vec<String>);
 
-/// Gives a peer this file as its file system, and one key.
-fn fill(world: &World, peer: PeerId, file: u8) {
+/// The answer of a node that has this file as its file system.
+fn state(world: &World, generation: i64, file: u8, keys: &[&'static str]) -> NodeState {
     world.blocks.borrow_mut().extend(blocks_of(file));
-    let keys = vec![ExportedKey { name: "site".into(), key: "secret".into(), record: None }];
-    let keys = Ok(world.key.as_ref().map(|key| nodes::seal(key, keys)));
-    world.nodes.borrow_mut().insert(peer, Some(NodeState { files: Ok(Some(pin(file).cid)), keys, key_count: 1 }));
+    let keys = keys.iter().map(|name| ExportedKey { name: (*name).into(), key: (*name).into(), record: None });
+    let mut state = NodeState::default();
+    state.generation = Some(Timestamp::from_unix(generation, 1));
+    state.files = Some(pin(file).cid);
+    state.keys = world.key.as_ref().map(|key| nodes::seal(key, keys.collect()));
+    state
 }
 
-async fn latest(world: &World, peer: PeerId) -> SavedNode {
-    let bucket = world.bucket(0);
-    let backup = manifest::list(&bucket).await.unwrap().pop().unwrap();
-    let mut entries = Vec::new();
-    for file in backup.files(NODES) {
-        entries.extend(backup.read(&bucket, file).await.unwrap());
-    }
-    nodes::parse(entries).remove(&peer).unwrap_or_default()
+fn answer(world: &World, peer: PeerId, state: Option<NodeState>) {
+    world.nodes.borrow_mut().insert(peer, state);
 }
 
-/// Makes a backup that replaces all others. Returns the root and the number of keys that it has of a peer.
-async fn rotate(world: &World, peer: PeerId) -> (Option<Cid>, usize) {
+fn fill(world: &World, peer: PeerId, file: u8) {
+    answer(world, peer, Some(state(world, 1, file, &["site"])));
+}
+
+fn saved(files: &[u8], keys: &[&str]) -> Saved {
+    (files.iter().map(|file| pin(*file).cid).collect(), keys.iter().map(|name| (*name).to_owned()).collect())
+}
+
+/// Makes a backup that replaces all others.
+async fn rotate(world: &World, peer: PeerId) -> Saved {
     assert_eq!(world.create(1).await.unwrap().state, BackupState::Complete);
     world.prune(1).await.unwrap();
     assert_eq!(world.read_back().await, 1);
-    let node = latest(world, peer).await;
-    (node.files, node.keys.len())
+    let job = world.job(0).0;
+    let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
+    let mut nodes = nodes::parse(nodes::salvage(&job, &backup).await.unwrap());
+    nodes.retain(|id, _| id.peer == peer);
+    let names = nodes.values().flat_map(|node| &node.keys).map(|key| key.name.clone());
+    (nodes.values().filter_map(|node| node.files).collect(), names.collect())
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_peer_does_not_give_stays_in_the_backups_until_another_has_restored_it() {
+async fn what_a_peer_has_lost_stays_in_the_backups_until_it_is_given_up() {
     let world = World::with(&[1]).encrypted();
     let peer = PeerId::random();
     fill(&world, peer, 2);
-    let saved = (Some(pin(2).cid), 1);
-    assert_eq!(rotate(&world, peer).await, saved);
+    assert_eq!(rotate(&world, peer).await, saved(&[2], &["site"]));
 
-    for state in [None, Some(EMPTY)] {
-        world.nodes.borrow_mut().insert(peer, state);
-        assert_eq!(rotate(&world, peer).await, saved);
+    for state in [None, Some(NodeState::default())] {
+        answer(&world, peer, state);
+        assert_eq!(rotate(&world, peer).await, saved(&[2], &["site"]));
     }
     world.nodes.borrow_mut().clear();
     world.take_over().await.unwrap();
-    assert_eq!(rotate(&world, peer).await, saved);
+    answer(&world, peer, Some(state(&world, 2, 3, &["new"])));
+    assert_eq!(rotate(&world, peer).await, saved(&[2, 3], &["site", "new"]));
 
-    world.history().set_restored_node(peer, latest(&world, peer).await.digest()).await.unwrap();
-    assert_eq!(rotate(&world, peer).await, (None, 0));
+    world.create_with(|options| options.forgets_node = Some(peer)).await.unwrap();
+    assert_eq!(rotate(&world, peer).await, saved(&[3], &["new"]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_that_were_removed_are_not_carried_over() {
+async fn a_key_that_cannot_be_read_stays_and_one_that_was_removed_goes() {
     let world = World::with(&[1]).encrypted();
     let peer = PeerId::random();
-    fill(&world, peer, 2);
+    answer(&world, peer, Some(state(&world, 1, 2, &["a", "b"])));
     rotate(&world, peer).await;
+    let mut failing = state(&world, 1, 3, &["b"]);
+    failing.error = Some("a is damaged".into());
 
-    world.nodes.borrow_mut().insert(peer, Some(NodeState { keys: Ok(Some(String::new())), ..EMPTY }));
-
-    assert_eq!(rotate(&world, peer).await, (Some(pin(2).cid), 0));
-}
-
-#[tokio::test(start_paused = true)]
-async fn health_reports_keys_that_a_member_cannot_give() {
-    let world = World::with(&[1]).encrypted();
-    let peer = PeerId::random();
-    world.nodes.borrow_mut().insert(peer, Some(NodeState { keys: Err("no key file".into()), ..EMPTY }));
-    world.create(1).await.unwrap();
+    answer(&world, peer, Some(failing));
+    assert_eq!(rotate(&world, peer).await, saved(&[3], &["a", "b"]));
     assert_eq!(
         world.problems().await,
-        [format!("the last backup lacks the current keys of the peer {peer}: no key file")]
+        [format!("the last backup could not save keys of the peer {peer}: a is damaged")]
     );
 
-    fill(&world, peer, 2);
-    world.create(1).await.unwrap();
-
+    answer(&world, peer, Some(state(&world, 1, 3, &["b"])));
+    assert_eq!(rotate(&world, peer).await, saved(&[3], &["b"]));
     assert_eq!(world.problems().await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_line_is_taken_from_an_earlier_backup() {
+    let world = World::with(&[1]);
+    let peers = [PeerId::random(), PeerId::random()];
+    fill(&world, peers[0], 2);
+    fill(&world, peers[1], 3);
+    world.create(1).await.unwrap();
+    world.nodes.borrow_mut().clear();
+    let id = world.create(1).await.unwrap().id;
+    world.change(&manifest::path(&id, &format!("{NODES}000001.json")), |bytes| bytes[0] ^= 1).await;
+
+    assert_eq!(rotate(&world, peers[0]).await, saved(&[2], &[]));
+    assert_eq!(rotate(&world, peers[1]).await, saved(&[3], &[]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_prune_removes_the_rest_of_a_file_system_of_which_a_pack_is_away() {
+    let world = World::with(&[]);
+    fill(&world, PeerId::random(), 2);
+    world.create(1).await.unwrap();
+    world.nodes.borrow_mut().clear();
+    world.blocks.borrow_mut().clear();
+    world.bucket(0).delete(&world.names("packs").await[0]).await.unwrap();
+
+    assert_eq!(world.create(1).await.unwrap().state, BackupState::Incomplete);
+    assert!(world.prune(1).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ use cluster_component::PageStream;
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_testkit::{Chance, TokioClock};
 use cluster_types::account::{RecordEdits, Records};
-use cluster_types::backup::{Backup, BackupReport, BackupState, NodeState};
+use cluster_types::backup::{Backup, BackupOptions, BackupReport, BackupState, NodeState};
 use cluster_types::{Cid, PeerId, Pin, StateEntry, Timestamp};
 use futures::{StreamExt, stream};
 use object_store::memory::InMemory;
@@ -156,11 +156,17 @@ impl World {
     }
 
     pub(super) async fn create(&self, millis: u64) -> Result<Backup> {
-        create::run(&self.job(millis).0, &self.history(), self, false).await
+        create::run(&self.job(millis).0, &self.history(), self, BackupOptions::default()).await
     }
 
     pub(super) async fn take_over(&self) -> Result<Backup> {
-        create::run(&self.job(0).0, &self.history(), self, true).await
+        self.create_with(|options| options.takes_over = true).await
+    }
+
+    pub(super) async fn create_with(&self, change: impl FnOnce(&mut BackupOptions)) -> Result<Backup> {
+        let mut options = BackupOptions::default();
+        change(&mut options);
+        create::run(&self.job(0).0, &self.history(), self, options).await
     }
 
     /// Keeps one complete backup.

@@ -26,5 +26,8 @@ pub trait Backups: Component {
 
     /// What this peer's node has apart from pins. Its keys are sent only if the peer has the key for backups with this name, and
     /// encrypted with that, so a caller that lacks it learns nothing.
-    async fn node_state(&self, key_name: &str) -> NodeState;
+    ///
+    /// # Errors
+    /// When the node cannot be read.
+    async fn node_state(&self, key_name: &str) -> Result<NodeState, ClusterError>;
 }

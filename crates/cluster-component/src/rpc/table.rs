@@ -474,7 +474,7 @@ rpc_table! {
         /// Whether this peer can make the next scheduled backup at a location.
         Trusted unary Offer (String) -> BackupOffer = |c, place| async move { Ok::<_, ClusterError>(c.backups()?.offer(&place).await) };
         /// The mutable file system and the encrypted keys of this peer's node.
-        Trusted unary Node (String) -> NodeState = |c, key_name| async move { Ok::<_, ClusterError>(c.backups()?.node_state(&key_name).await) };
+        Trusted unary Node (String) -> NodeState = |c, key_name| async move { match &c.backups { Some(all) => all.node_state(&key_name).await, None => Ok(NodeState::default()) } };
     }
     /// The pin tracker.
     PinTracker {

@@ -14,10 +14,13 @@ use parking_lot::Mutex;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The longest name of a key in bytes. Its file name then has 244.
 const NAME_BYTES_MAX: usize = 150;
+
+/// The file with the mark of the [generation](super::export).
+const MARK: &str = "generation";
 
 /// What is signed before a message, so that the signature is valid for nothing else. As in Kubo.
 const MESSAGE_PREFIX: &[u8] = b"libp2p-key signed message:";
@@ -45,6 +48,15 @@ impl Keystore {
 
     /// All keys by their names, the node's own first.
     pub(crate) fn all(&self) -> Result<Vec<(String, Keypair)>, ConnectorError> {
+        let mut keys = Vec::new();
+        for name in self.names()? {
+            keys.extend(self.named(&name)?.map(|key| (name, key)));
+        }
+        Ok(keys)
+    }
+
+    /// In the same order. No key is read.
+    pub(crate) fn names(&self) -> Result<Vec<String>, ConnectorError> {
         let mut names = Vec::new();
         match fs::read_dir(&self.folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -57,11 +69,8 @@ impl Keystore {
             }
         }
         names.sort();
-        let mut keys = vec![(OWN_KEY.to_owned(), self.own.clone())];
-        for name in names {
-            keys.extend(self.named(&name)?.map(|key| (name, key)));
-        }
-        Ok(keys)
+        names.insert(0, OWN_KEY.to_owned());
+        Ok(names)
     }
 
     /// The key with this name or IPNS name.
@@ -88,9 +97,18 @@ impl Keystore {
         if self.named(name)?.is_some() {
             return Err(invalid(format!("key with name '{name}' already exists")));
         }
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
-        created.and_then(|()| file::replace(&path, &bytes, PRIVATE)).map_err(|error| self.failed(&error))?;
-        self.sync().map(|()| id(&key))
+        self.write(&path, &bytes).map(|()| id(&key))
+    }
+
+    pub(crate) fn mark(&self) -> Result<Option<Vec<u8>>, ConnectorError> {
+        match fs::read(self.folder.join(MARK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| self.failed(&error)),
+        }
+    }
+
+    pub(crate) fn set_mark(&self, mark: &[u8]) -> Result<(), ConnectorError> {
+        self.write(&self.folder.join(MARK), mark)
     }
 
     /// Whether a key was ever added. The folder stays when the last one is removed.
@@ -98,22 +116,34 @@ impl Keystore {
         self.folder.try_exists().map_err(|error| self.failed(&error))
     }
 
-    /// The file of a key. It is not encoded again, because libp2p writes no RSA keys.
-    pub(crate) fn export(&self, name: &str) -> Result<Bytes, ConnectorError> {
-        if name == OWN_KEY {
-            return self.own.to_protobuf_encoding().map(Bytes::from).map_err(|error| invalid(error.to_string()));
-        }
-        fs::read(self.path_to("read", name)?).map(Bytes::from).map_err(|error| self.failed(&error))
+    /// The file of a key, and its IPNS name. It is not encoded again, because libp2p writes no RSA keys.
+    pub(crate) fn export(&self, name: &str) -> Result<(Bytes, PeerId), ConnectorError> {
+        let _one_at_a_time = self.changing.lock();
+        let key = self.existing(name)?;
+        let bytes = match name {
+            OWN_KEY => key.to_protobuf_encoding().map_err(|error| invalid(error.to_string()))?,
+            _ => fs::read(self.path_to("read", name)?).map_err(|error| self.failed(&error))?,
+        };
+        Ok((bytes.into(), id(&key)))
     }
 
-    /// Adds a key unless it is here. Returns it with its name, which is `restored-ID` if another key has the wanted one.
+    /// Adds a key unless it is here. Returns it with its name, which is `restored-ID` if another key has the wanted one. A file
+    /// of that name that is no key gets the ending `.damaged`.
     pub(crate) fn restore(&self, wanted: &str, bytes: Bytes) -> Result<(String, Keypair), ConnectorError> {
         let key =
             Keypair::from_protobuf_encoding(&bytes).map_err(|error| invalid(format!("it is not a key: {error}")))?;
-        if let Some(found) = self.all()?.into_iter().find(|(_, known)| id(known) == id(&key)) {
-            return Ok(found);
+        let is_same = |name: &String| self.named(name).is_ok_and(|known| known.as_ref().map(id) == Some(id(&key)));
+        if let Some(name) = self.names()?.into_iter().find(is_same) {
+            return Ok((name, key));
         }
-        let name = if self.named(wanted)?.is_some() { format!("restored-{}", id(&key)) } else { wanted.to_owned() };
+        let name = match self.named(wanted) {
+            Err(ConnectorError::Invalid(_)) => {
+                let path = self.path_to("restore", wanted)?;
+                fs::rename(&path, path.with_extension("damaged")).map_err(|error| self.failed(&error))?;
+                wanted.to_owned()
+            }
+            found => found?.map_or_else(|| wanted.to_owned(), |_| format!("restored-{}", id(&key))),
+        };
         self.add(&name, NewKey::Imported(bytes))?;
         Ok((name, key))
     }
@@ -182,6 +212,12 @@ impl Keystore {
             }
             _ => Err(invalid(format!("the name of a key must have 1 to {NAME_BYTES_MAX} bytes"))),
         }
+    }
+
+    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), ConnectorError> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
+        created.and_then(|()| file::replace(path, bytes, PRIVATE)).map_err(|error| self.failed(&error))?;
+        self.sync()
     }
 
     fn sync(&self) -> Result<(), ConnectorError> {

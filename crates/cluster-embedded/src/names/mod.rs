@@ -1,6 +1,7 @@
 //! Looks up the names in `/ipns/` paths: domains by their DNSLink records, and IPNS names by their signed records.
 //! These come from the DHT, from a client of the proxy, or from this node (`publish`). Only the last are kept on disk.
 
+mod export;
 mod keys;
 mod publish;
 pub(crate) mod record;

@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::store::BlockError;
 use crate::swarm::Host;
 use cluster_component::errors::ConnectorError;
-use cluster_component::ipfs_node::{ExportedKey, NameSearch, OWN_KEY, Publication};
+use cluster_component::ipfs_node::{ExportedKey, NameSearch, Publication};
 use cluster_component::ports::sleep;
 use cluster_types::store::Table;
 use cluster_types::{PeerId, Timestamp};
@@ -58,18 +58,6 @@ impl Node {
             self.spread(name, &record.bytes).await?;
         }
         Ok(name)
-    }
-
-    pub(crate) fn export_keys(&self) -> Result<Option<Vec<ExportedKey>>, ConnectorError> {
-        let keys = &self.own.keys;
-        let mut exported = Vec::new();
-        for (name, key) in keys.all()? {
-            let record = self.published(key.public().to_peer_id())?.map(|record| record.bytes);
-            if name != OWN_KEY || record.is_some() {
-                exported.push(ExportedKey { key: keys.export(&name)?, name, record });
-            }
-        }
-        Ok((!exported.is_empty() || keys.was_used()?).then_some(exported))
     }
 
     pub(crate) async fn restore_key(self: &Arc<Self>, saved: ExportedKey) -> Result<String, ConnectorError> {

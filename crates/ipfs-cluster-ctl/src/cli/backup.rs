@@ -10,6 +10,9 @@ pub(crate) enum Backup {
         /// Continue the location as it is, also if another cluster has used it last, or backups have vanished
         #[arg(long)]
         take_over: bool,
+        /// Carry no keys and files of the peer with this ID over from earlier backups
+        #[arg(long, value_name = "PEER")]
+        forget_node: Option<String>,
     },
     /// List the backups, the oldest first
     Ls,

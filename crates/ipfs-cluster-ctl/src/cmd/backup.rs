@@ -15,8 +15,10 @@ const NOT_WHOLE: u8 = 3;
 pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failure> {
     let client = &context.client;
     let mut reports = match &command {
-        Backup::Create { take_over: false } => client.create_backup().await?,
-        Backup::Create { take_over: true } => client.take_over_backups().await?,
+        Backup::Create { take_over: false, forget_node: None } => client.create_backup().await?,
+        Backup::Create { take_over, forget_node } => {
+            client.create_backup_with(&creation(*take_over, forget_node.clone())).await?
+        }
         Backup::Ls => client.backups().await?,
         Backup::Verify => client.verify_backups().await?,
         Backup::Restore(args) => client.restore_backup(&parameters(args)?).await?,
@@ -56,9 +58,7 @@ pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failur
 
 pub(super) async fn detach(context: &Context, command: Backup) -> Result<(), Failure> {
     let (kind, pairs) = match command {
-        Backup::Create { take_over } => {
-            (JobKind::Backup, Vec::from_iter(take_over.then(|| ("take-over".into(), "true".into()))))
-        }
+        Backup::Create { take_over, forget_node } => (JobKind::Backup, creation(take_over, forget_node)),
         Backup::Verify => (JobKind::BackupVerify, Vec::new()),
         Backup::Restore(args) if !args.dry_run => (JobKind::Restore, parameters(&args)?),
         Backup::Prune { keep, dry_run: false } => {
@@ -67,6 +67,11 @@ pub(super) async fn detach(context: &Context, command: Backup) -> Result<(), Fai
         _ => return Err(Failure::local("reading --detach", "a list and a dry run only print: remove the flag")),
     };
     jobs::start(context, kind, &pairs).await
+}
+
+fn creation(take_over: bool, forget_node: Option<String>) -> Vec<(String, String)> {
+    let take_over = take_over.then(|| ("take-over".into(), "true".into()));
+    take_over.into_iter().chain(forget_node.map(|peer| ("forget-node".into(), peer))).collect()
 }
 
 fn parameters(args: &BackupRestore) -> Result<Vec<(String, String)>, Failure> {

@@ -43,7 +43,7 @@ fn proc_another_peer_continues_the_names_and_the_files_of_a_lost_one() {
 
     let mut new = node(home.path(), &key_file);
     assert!(ctl(&new, 0, "backup restore").contains(&format!("--node {peer}")));
-    assert!(ctl(&new, 0, "backup create --take-over").contains("kept from an earlier backup"));
+    assert!(ctl(&new, 0, "backup create --take-over").contains("kept from earlier backups"));
     ctl(&new, 0, "backup prune --keep 1");
     ctl(&new, 0, &format!("backup restore --node {peer} --dry-run"));
     assert!(!new.ok("key/list").contains("site"));
@@ -58,7 +58,48 @@ fn proc_another_peer_continues_the_names_and_the_files_of_a_lost_one() {
         assert_eq!(new.json(&format!("name/resolve?arg={name}"))["Path"], format!("/ipfs/{root}"));
     }
     new.ok(&format!("name/publish?arg=/ipfs/{root}&key=site&allow-offline=true"));
-    assert!(!ctl(&new, 0, "backup create").contains("kept from an earlier backup"));
+    ctl(&new, 0, &format!("backup create --forget-node {peer}"));
+    assert!(!ctl(&new, 0, "backup create").contains("kept from earlier backups"));
+}
+
+#[test]
+fn proc_keys_that_a_node_has_lost_outlive_new_ones() {
+    let home = tempfile::tempdir().expect("a folder");
+    let key_file = home.path().join("key.txt").display().to_string();
+    fs::write(&key_file, KEY).expect("written");
+    let node = node(home.path(), &key_file);
+    let keys = node.folder.path().join("embedded/keys");
+    let lost = node.json("key/gen?arg=lost")["Id"].clone();
+    ctl(&node, 0, "backup create");
+    fs::remove_dir_all(&keys).expect("removed");
+    let damaged = node.json("key/gen?arg=a")["Id"].clone();
+    ctl(&node, 0, "backup create");
+    fs::write(keys.join("key_me"), "cut").expect("written");
+    let new = node.json("key/gen?arg=new")["Id"].clone();
+    assert!(ctl(&node, 3, "backup create").contains("key_me is not a key"));
+    ctl(&node, 0, "backup prune --keep 1");
+
+    ctl(&node, 0, &format!("backup restore --node {}", id_of(&node)));
+
+    let listed = node.json("key/list");
+    assert_eq!([1, 2, 3].map(|at| listed["Keys"][at]["Id"].clone()), [damaged, lost, new]);
+}
+
+#[test]
+fn proc_a_backup_without_its_manifest_and_its_users_restores_no_pin_for_everybody() {
+    let home = tempfile::tempdir().expect("a folder");
+    let old = node(home.path(), "");
+    ctl(&old, 0, "pin add --wait bafkqablimvwgy3y");
+    let id = ctl(&old, 0, "backup create")[..29].to_owned();
+    for file in ["manifest.json", "records-000001.json"] {
+        fs::remove_file(home.path().join("backups").join(&id).join(file)).expect("removed");
+    }
+    let new = node(home.path(), "");
+
+    let refused = new.peer.ctl(&["backup", "restore", "--backup", &id]);
+
+    assert!(refused.code != 0 && format!("{refused:?}").contains("first add an admin"), "{refused:?}");
+    assert_eq!(ctl(&new, 0, "pin ls"), "");
 }
 
 #[test]
