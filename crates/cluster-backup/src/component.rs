@@ -15,6 +15,7 @@ use cluster_component::component::{Adder, Backups, Component, Started};
 use cluster_component::config::{Live, Settings};
 use cluster_component::errors::{ClusterError, ConnectorError, StartError};
 use cluster_component::ipfs_node::IpfsNode;
+use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, in_time};
 use cluster_component::rpc::{Caller, Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::{TaskScope, blocking};
@@ -60,6 +61,8 @@ pub struct Parts {
     pub entropy: Arc<dyn Entropy>,
     /// The settings of the cluster.
     pub settings: Settings,
+    /// Gets the times of the last backup and the last check.
+    pub metrics: Arc<Metrics>,
     /// A follower has no records, and makes backups for itself.
     pub is_follower: bool,
     /// The folder for temporary files.

@@ -132,6 +132,11 @@ impl Remembered {
         self.made(place).into_iter().rev().find_map(|(id, made)| time_of(id).zip(made.pins_incomplete))
     }
 
+    /// When the last complete backup began.
+    pub(crate) fn last_complete(&self, place: &str) -> Option<Timestamp> {
+        self.made(place).into_iter().rfind(|(_, made)| made.pins_incomplete == Some(0)).and_then(|(id, _)| time_of(id))
+    }
+
     /// All plans, by their places.
     pub(crate) fn plans(&self) -> impl Iterator<Item = (&str, Plan)> {
         self.below(AT).filter_map(|(key, plan)| Some((key.strip_suffix("/plan")?, plan)))

@@ -108,6 +108,7 @@ impl Worker for Schedule {
         }
         let config = this.config.get();
         let history = this.history(&config);
+        update_metrics(this, &history).await?;
         let is_due = async || {
             Ok::<_, ClusterError>(status::is_due(
                 &history.read().await?,
@@ -136,6 +137,14 @@ impl Worker for Schedule {
     fn log(&self, error: &ClusterError) {
         tracing::error!("a scheduled backup, check or prune has failed: {error}");
     }
+}
+
+async fn update_metrics(this: &BackupComponent, history: &History<PeerMemory>) -> Result<(), ClusterError> {
+    let remembered = history.read().await?;
+    let checked = remembered.checked(&history.place).and_then(|checked| checked.completed_at);
+    this.parts.metrics.last_backup.set(remembered.last_complete(&history.place).map_or(0, |at| at.unix_secs()));
+    this.parts.metrics.last_backup_check.set(checked.map_or(0, |at| at.unix_secs()));
+    Ok(())
 }
 
 /// Makes the plans follow the configuration. Returns whether the schedule has work. A new cluster without pins has none: it may be

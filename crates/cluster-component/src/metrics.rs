@@ -95,6 +95,10 @@ metrics! {
     pub repaired_copies: IntCounter = "copies_repaired";
     /// When the last full pass of the scrub ended, in seconds since 1970; 0 before the first one
     pub last_scrub: IntGauge = "scrub_last_pass_timestamp_seconds";
+    /// When the last complete backup at this peer's location began, in seconds since 1970; 0 if there is none
+    pub last_backup: IntGauge = "backup_last_complete_timestamp_seconds";
+    /// When that location was last read to its end, in seconds since 1970; 0 if it never was
+    pub last_backup_check: IntGauge = "backup_last_check_timestamp_seconds";
     /// Changes and events queued for the pinset writer
     pub writer_queue: IntGauge = "crdt_queue_length";
     /// Duration of datastore writes

@@ -284,6 +284,7 @@ fn backups(
         adder,
         node,
         locations: cluster_backup::Locations::default(),
+        metrics: Arc::clone(&base.metrics),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
         entropy: Arc::new(SystemEntropy::new()),

@@ -445,6 +445,7 @@ impl Peer {
             node: running.content().node(),
             adder: Arc::new(BlockAdder::new(rpc.clone(), running, tasks.clone(), Arc::clone(&clock))),
             locations,
+            metrics: Arc::default(),
             store: Arc::clone(&self.store) as _,
             clock,
             entropy: Arc::new(Chance::new(ground.chance.next())),

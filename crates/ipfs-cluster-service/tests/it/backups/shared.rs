@@ -1,9 +1,13 @@
 //! Backups as a setting of the cluster: one peer makes them, another takes over, and lost content returns from them.
 
 use super::{Cluster, cid_of, expect, in_folder};
-use crate::crdt_cluster::until;
+use crate::crdt_cluster::{can_choose, until};
+use crate::ipfs_api::Node;
+use crate::peer::free_port;
+use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::time::UNIX_EPOCH;
 
 /// A key of `age-keygen`, which protects nothing else.
 pub(super) const KEY: &str = "AGE-SECRET-KEY-199KDQHWLK50LFJKYN8XFDPZF503XNRUY2G26CQ85RK3FJQA9NJ7QA4LRKU";
@@ -107,4 +111,29 @@ fn proc_only_an_unchanged_encrypted_backup_brings_users_and_secrets() {
     assert_eq!(settings(&new), [true, true]);
     expect(2, new.peers[0].ctl(&["pin", "ls"]));
     files.iter().for_each(|(path, bytes)| assert!(crate::embedded::get(&new.peers[0], path) == *bytes, "{path}"));
+}
+
+#[test]
+fn proc_the_times_of_the_last_backup_and_the_last_check_are_metrics() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let port = free_port();
+    let node = Node::start(|file| {
+        file["maintenance"]["backup"] = json!({ "location": folder.path(), "interval": "2s", "check_interval": "2s" });
+        let endpoint = format!("/ip4/127.0.0.1/tcp/{port}");
+        file["observations"]["metrics"] = json!({ "enable_stats": true, "prometheus_endpoint": endpoint });
+    });
+    let times = || {
+        let text = crate::metrics::get(port, "/metrics");
+        ["complete", "check"].map(|name| {
+            let prefix = format!("ipfscluster_backup_last_{name}_timestamp_seconds ");
+            text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse::<u64>().ok()).expect("a metric")
+        })
+    };
+    assert_eq!(times(), [0, 0]);
+    let before = UNIX_EPOCH.elapsed().expect("a time").as_secs();
+    can_choose(&node.peer, 1);
+
+    expect(0, node.peer.ctl(&["pin", "add", "--wait", "bafkqablimvwgy3y"]));
+
+    until(&node.peer, &["backup", "ls"], |_| times().iter().all(|time| *time >= before));
 }
