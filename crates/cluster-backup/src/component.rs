@@ -284,7 +284,7 @@ impl BackupComponent {
                 }
                 let no_node = "this peer has no embedded node (send the command to one that has)";
                 let node = self.parts.node.as_deref().ok_or_else(|| Error::Invalid(no_node.into()))?;
-                restore::node::run(job, history, (node, &*self.parts.adder), order, *peer).await
+                restore::node::run(job, history, (rpc, node, &*self.parts.adder), order, *peer).await
             }
             Task::Ordered(BackupOrder::Restore(order), options) if options.only_lost => {
                 let is_dry_run = order.is_dry_run;

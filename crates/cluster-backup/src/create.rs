@@ -6,14 +6,14 @@ use crate::error::{Error, Result};
 use crate::history::{self, History, Kind, Memory};
 use crate::job::Job;
 use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, NODES, NODES_INCOMPLETE, PINS, RECORDS, Stored, VERSIONS};
-use crate::nodes::{self, Gathered, NodeId};
+use crate::nodes::{self, Gathered};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
 use crate::walk::{Walk, lacks_both, replaced_by};
 use cluster_types::backup::{Backup, BackupOptions, BackupReport};
-use cluster_types::{Cid, Pin, PinType, StateEntry};
+use cluster_types::{Cid, PeerId, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -59,6 +59,9 @@ pub(crate) async fn run(
     let survey = history.survey(&job.bucket).await?;
     if !takes_over {
         survey.check_is_ours(&job.bucket).await?;
+    }
+    if let Some(peer) = forgets_node {
+        check_can_forget(source, peer).await?;
     }
     job.accept();
     let sequence = history.begin(&id, &survey, takes_over).await?;
@@ -128,6 +131,19 @@ pub(crate) async fn run(
     history.finish(&backup, sequence).await?;
     job.report(BackupReport::Backup(backup.clone())).await;
     Ok(backup)
+}
+
+/// The backup must have what a member has now.
+async fn check_can_forget(source: &impl Source, peer: PeerId) -> Result<()> {
+    if source.members().await?.contains(&peer)
+        && let Err(error) = source.node_state(peer, "").await
+        && !error.is_unknown_call()
+    {
+        return Err(Error::Invalid(format!(
+            "cannot forget {peer}: it is a member, and does not answer: {error} (start it, or remove it)"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the pins that were not `listed` before: all except the roots of sharded content, and these roots.
@@ -218,36 +234,39 @@ impl<S: Source> Creation<'_, S> {
     }
 
     async fn save_nodes(&self, packer: &Packer<'_>, gathered: &Gathered) -> Result<()> {
-        for (id, node) in &gathered.nodes {
-            id.keys_entry(&node.keys).iter().try_for_each(|entry| self.nodes.add(entry))?;
-            let Some(root) = node.files else { continue };
-            let (pin, lack) = self.save_files(packer, *id, root).await?;
-            if lack.is_some() { &self.nodes_incomplete } else { &self.nodes }.add(&StateEntry::Pin(pin.clone()))?;
-            let Some(lack) = lack else { continue };
-            let advice = match gathered.current.contains(id) {
-                true => "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`".into(),
-                false => format!("restore what is left, and run `backup create --forget-node {}`", id.peer),
-            };
-            self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
+        gathered.merged_entry().iter().try_for_each(|entry| self.nodes.add(entry))?;
+        for (peer, node) in &gathered.nodes {
+            node.keys_entry(*peer).iter().try_for_each(|entry| self.nodes.add(entry))?;
+            for root in &node.files {
+                self.save_files(packer, *peer, *root, gathered.current.get(peer) == Some(root)).await?;
+            }
         }
         Ok(())
     }
 
-    /// Returns what was saved of a file system, and what that lacks. If it has changed meanwhile, old blocks can have been collected.
-    async fn save_files(&self, packer: &Packer<'_>, id: NodeId, root: Cid) -> Result<(Pin, Option<String>)> {
-        let mut pin = id.files_pin(root);
+    /// A current file system can change meanwhile, and its old blocks can then be collected.
+    async fn save_files(&self, packer: &Packer<'_>, peer: PeerId, root: Cid, is_current: bool) -> Result<()> {
+        let mut pin = nodes::files_pin(peer, root);
         let mut lack = self.save_content(packer, &pin).await?;
         for _ in 1..READINGS_MAX {
-            if lack.is_none() {
+            if lack.is_none() || !is_current {
                 break;
             }
-            let current = self.source.node_state(id.peer, "").await.ok();
-            let current = current.filter(|state| state.generation == Some(id.generation)).and_then(|state| state.files);
-            let Some(root) = current.filter(|root| *root != pin.cid) else { break };
+            let state = self.source.node_state(peer, "").await.unwrap_or_default();
+            let Some(root) = state.files.filter(|root| *root != pin.cid && state.earlier_files.contains(&pin.cid))
+            else {
+                break;
+            };
             pin.cid = root;
             lack = self.save_content(packer, &pin).await?;
         }
-        Ok((pin, lack))
+        let Some(lack) = lack else { return Ok(self.nodes.add(&StateEntry::Pin(pin))?) };
+        let advice = match is_current {
+            true => "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`".into(),
+            false => format!("restore what is left, and run `backup create --forget-node {peer}`"),
+        };
+        self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
+        Ok(self.nodes_incomplete.add(&StateEntry::Pin(pin))?)
     }
 
     /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.

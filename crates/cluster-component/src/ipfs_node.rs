@@ -25,8 +25,8 @@ pub trait IpfsNode: Keys + Files + IpfsNetwork {
     /// Walks over the blocks of a DAG, and fetches none. In a large DAG, a block can come more than once.
     fn survey(&self, root: Cid) -> BoxStream<'static, Result<Surveyed, ConnectorError>>;
 
-    /// Its keys and the root of its mutable file system, for a backup. `None` if it has never had any.
-    async fn export(&self) -> Result<Option<NodeExport>, ConnectorError>;
+    /// Its keys and the root of its mutable file system, for a backup.
+    async fn export(&self) -> Result<NodeExport, ConnectorError>;
 
     /// Its settings, under the keys of Kubo's configuration.
     fn settings(&self) -> serde_json::Value;
@@ -91,11 +91,12 @@ pub trait Keys: Send + Sync + 'static {
 /// What only one node has.
 #[allow(missing_debug_implementations)] // It has secrets.
 pub struct NodeExport {
-    /// When the node was first exported after the last loss of its datastore, its identity or its folder of keys. What an earlier
-    /// export with the same time had, and this one lacks, was removed on purpose.
-    pub generation: Timestamp,
     /// The root of the mutable file system, if that was ever changed.
     pub files: Option<Cid>,
+    /// The latest roots that were exported before. The current one has come from these, and from no root that the node has lost.
+    pub earlier_files: Vec<Cid>,
+    /// The IPNS names of the latest keys that were removed on purpose.
+    pub removed_keys: Vec<PeerId>,
     /// The node's own key is among them only if it has published with that.
     pub keys: Vec<ExportedKey>,
     /// Why other keys cannot be read.
@@ -110,8 +111,10 @@ pub struct ExportedKey {
     pub name: String,
     /// As in a file of `ipfs key export`.
     pub key: Bytes,
-    /// The last record that the node has signed with it.
-    pub record: Option<Bytes>,
+    /// Its IPNS name.
+    pub id: PeerId,
+    /// The last record that the node has signed with it, after its sequence number.
+    pub record: Option<(u64, Bytes)>,
 }
 
 /// When a search for the records of a name ends, at the latest. The best record so far is then used.

@@ -196,10 +196,12 @@ pub enum BackupOffer {
 #[serde(default)]
 #[non_exhaustive]
 pub struct NodeState {
-    /// A time that changes whenever the node has lost its datastore or its keys.
-    pub generation: Option<Timestamp>,
     /// The root of its mutable file system.
     pub files: Option<Cid>,
+    /// The roots that it has given to earlier backups. The current one replaces only these.
+    pub earlier_files: Vec<Cid>,
+    /// The IPNS names of the keys that were removed on purpose.
+    pub removed_keys: Vec<String>,
     /// The keys of its names, encrypted with the peer's own key for backups, in hexadecimal. `None`: they are not sent.
     pub keys: Option<String>,
     /// The number of these keys, also if they are not sent.

@@ -8,10 +8,10 @@ use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::manifest::{self, Flaw, INCOMPLETE, STARTED, Stored};
-use crate::pack;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
 use crate::walk::{Walk, replaced_by};
+use crate::{nodes, pack};
 use cluster_types::backup::{BackupReport, BackupState};
 use cluster_types::{StateEntry, Timestamp};
 use std::collections::BTreeSet;
@@ -45,7 +45,10 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     all.iter().filter(is_unreadable).try_for_each(Stored::check_manifest)?;
     job.accept();
     let catalog = Catalog::load(job, Purpose::Prune).await?;
-    let retained = retained(job, all, order).await;
+    let mut retained = retained(job, all, order).await;
+    if order.is_cautious {
+        retained.extend(nodes::unmerged(job, all).await?.into_iter().map(|backup| backup.id.as_str()));
+    }
     let (kept, expired): (Vec<_>, Vec<_>) = all.iter().partition(|backup| match backup.manifest {
         Some(_) => retained.contains(backup.id.as_str()),
         None => can_be_running(job, backup, all, &catalog),

@@ -11,6 +11,7 @@ use crate::manifest::{NODES, Stored};
 use crate::nodes::{self, SavedKey};
 use cluster_component::component::Adder;
 use cluster_component::ipfs_node::IpfsNode;
+use cluster_component::rpc::Rpc;
 use cluster_types::backup::RestoreOrder;
 use cluster_types::{PeerId, Pin};
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 pub(crate) async fn run(
     job: &Job,
     history: &History<impl Memory>,
-    (node, adder): (&dyn IpfsNode, &dyn Adder),
+    (rpc, node, adder): (&Rpc, &dyn IpfsNode, &dyn Adder),
     order: &RestoreOrder,
     peer: PeerId,
 ) -> Result<()> {
@@ -30,24 +31,21 @@ pub(crate) async fn run(
         // Damage is reported below.
         let ids = backup.read(&job.bucket, file).await.map(|entries| nodes::parse(entries).into_keys());
         is_damaged |= ids.is_err();
-        others.extend(ids.into_iter().flatten().map(|id| id.peer));
+        others.extend(ids.into_iter().flatten());
     }
     if !is_damaged && !others.contains(&peer) {
         return Err(no_such_node(backup, peer, &others));
     }
     job.accept();
     super::report_choice(job, &survey, (backup, later), order).await?;
-    let mut saved = nodes::parse(nodes::salvage(job, backup).await?);
-    saved.retain(|id, _| id.peer == peer);
-    if saved.is_empty() {
-        return Err(no_such_node(backup, peer, &others));
+    let saved = nodes::parse(nodes::salvage(job, backup).await?).remove(&peer);
+    let saved = saved.ok_or_else(|| no_such_node(backup, peer, &others))?;
+    super::records::note_if_open(job, rpc, backup).await?;
+    for key in &saved.keys {
+        restore_key(job, node, key, order.is_dry_run).await;
     }
-    // The latest generation gets the names of its keys, and `/`.
-    for (id, saved) in saved.iter().rev() {
-        for key in &saved.keys {
-            restore_key(job, node, key, order.is_dry_run).await;
-        }
-        let Some(pin) = saved.files.map(|root| id.files_pin(root)) else { continue };
+    for root in saved.files {
+        let pin = nodes::files_pin(peer, root);
         if let Some(error) = restore_files(job, (node, adder), history.me, &pin, order.is_dry_run).await? {
             job.pin_failed(&pin, error).await;
         }
@@ -58,7 +56,7 @@ pub(crate) async fn run(
 /// Says what a restore of everything leaves in the backup.
 pub(super) async fn announce(job: &Job, backup: &Stored) -> Result<()> {
     let saved = nodes::parse(nodes::salvage(job, backup).await?);
-    for peer in BTreeSet::from_iter(saved.keys().map(|id| id.peer)) {
+    for peer in saved.keys() {
         let advice = format!("run `backup restore --node {peer}` at the peer that should have them");
         job.note(format!("the keys and files of the peer {peer} are not restored ({advice})")).await;
     }
@@ -76,9 +74,9 @@ fn no_such_node(backup: &Stored, peer: PeerId, others: &BTreeSet<PeerId>) -> Err
 
 async fn restore_key(job: &Job, node: &dyn IpfsNode, key: &SavedKey, is_dry_run: bool) {
     let restored = match key.exported() {
-        Ok(_) if is_dry_run => return job.note(format!("would restore the key {:?}", key.name)).await,
-        Ok(exported) => node.restore_key(exported).await.map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
+        Some(_) if is_dry_run => return job.note(format!("would restore the key {:?}", key.name)).await,
+        Some(exported) => node.restore_key(exported).await.map_err(|error| error.to_string()),
+        None => Err("it is invalid".into()),
     };
     match restored {
         Ok(name) => job.note(format!("restored the key {:?} as {name:?}", key.name)).await,

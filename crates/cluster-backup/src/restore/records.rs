@@ -25,8 +25,11 @@ pub(super) async fn restore(
     (order, options): (&RestoreOrder, BackupOptions),
     is_search: bool,
 ) -> Result<()> {
-    if is_search && !order.adds_users && !options.adds_settings {
-        return Ok(());
+    if is_search && !order.adds_users {
+        note_if_open(job, rpc, backup).await?;
+        if !options.adds_settings {
+            return Ok(());
+        }
     }
     let existing = rpc.call::<Accounts::Records>(Target::Local, String::new()).await?;
     let Some(saved) = read(job, backup).await? else {
@@ -45,6 +48,21 @@ pub(super) async fn restore(
         if is_search && !order.adds_users { Vec::new() } else { missing_users(job, saved, &existing, order).await };
     for edits in [users, settings].concat().chunks(EDITS_MAX).filter(|_| !order.is_dry_run) {
         rpc.call::<Accounts::EditRecords>(Target::Local, edits.to_vec()).await?;
+    }
+    Ok(())
+}
+
+/// For a restore without users: says so if the cluster of the backup had some, and this one needs no login.
+pub(super) async fn note_if_open(job: &Job, rpc: &Rpc, backup: &Stored) -> Result<()> {
+    let mut had_users = false;
+    for file in backup.files(RECORDS) {
+        let entries = backup.read(&job.bucket, file).await.unwrap_or_default();
+        had_users |= entries.iter().any(|entry| matches!(entry, StateEntry::Record(key, _) if key == HAS_USERS));
+    }
+    if had_users && !rpc.call::<Accounts::Records>(Target::Local, HAS_USERS.into()).await?.contains_key(HAS_USERS) {
+        let problem =
+            "the backup has users, and this cluster has none, so whoever reaches its APIs can use what is restored";
+        job.note(format!("{problem} (restore them with --users, or run `ipfs-cluster-ctl user add`)")).await;
     }
     Ok(())
 }

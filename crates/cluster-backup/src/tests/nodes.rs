@@ -3,23 +3,29 @@
 use super::world::{World, block, blocks_of, pin};
 use crate::manifest::{self, NODES};
 use crate::nodes;
+use crate::retention::Retention;
 use cluster_component::ipfs_node::ExportedKey;
 use cluster_types::backup::{BackupState, NodeState};
-use cluster_types::{Cid, PeerId, Timestamp};
+use cluster_types::{Cid, PeerId};
 use std::time::Duration;
 
 /// The roots and the names of the keys that a backup has of a peer.
 type Saved = (Vec<Cid>, Vec<String>);
 
-/// The answer of a node that has this file as its file system.
-fn state(world: &World, generation: i64, file: u8, keys: &[&'static str]) -> NodeState {
+/// The answer of a node that has this file as its file system, and has exported the `earlier` ones.
+fn state(world: &World, earlier: &[u8], file: u8, keys: &[&'static str]) -> NodeState {
     world.blocks.borrow_mut().extend(blocks_of(file));
-    let keys = keys.iter().map(|name| ExportedKey { name: (*name).into(), key: (*name).into(), record: None });
+    let key =
+        |name: &&'static str| ExportedKey { name: (*name).into(), key: (*name).into(), id: id(name), record: None };
     let mut state = NodeState::default();
-    state.generation = Some(Timestamp::from_unix(generation, 1));
+    state.earlier_files = saved(earlier, &[]).0;
     state.files = Some(pin(file).cid);
-    state.keys = world.key.as_ref().map(|key| nodes::seal(key, keys.collect()));
+    state.keys = world.key.as_ref().map(|sealing| nodes::seal(sealing, keys.iter().map(key).collect()));
     state
+}
+
+fn id(name: &str) -> PeerId {
+    PeerId::from_bytes(&[0, 1, name.as_bytes()[0]]).unwrap()
 }
 
 fn answer(world: &World, peer: PeerId, state: Option<NodeState>) {
@@ -27,7 +33,7 @@ fn answer(world: &World, peer: PeerId, state: Option<NodeState>) {
 }
 
 fn fill(world: &World, peer: PeerId, file: u8) {
-    answer(world, peer, Some(state(world, 1, file, &["site"])));
+    answer(world, peer, Some(state(world, &[], file, &["site"])));
 }
 
 fn saved(files: &[u8], keys: &[&str]) -> Saved {
@@ -41,10 +47,8 @@ async fn rotate(world: &World, peer: PeerId) -> Saved {
     assert_eq!(world.read_back().await, 1);
     let job = world.job(0).0;
     let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
-    let mut nodes = nodes::parse(nodes::salvage(&job, &backup).await.unwrap());
-    nodes.retain(|id, _| id.peer == peer);
-    let names = nodes.values().flat_map(|node| &node.keys).map(|key| key.name.clone());
-    (nodes.values().filter_map(|node| node.files).collect(), names.collect())
+    let node = nodes::parse(nodes::salvage(&job, &backup).await.unwrap()).remove(&peer).unwrap_or_default();
+    (node.files, node.keys.into_iter().map(|key| key.name).collect())
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,9 +64,12 @@ async fn what_a_peer_has_lost_stays_in_the_backups_until_it_is_given_up() {
     }
     world.nodes.borrow_mut().clear();
     world.take_over().await.unwrap();
-    answer(&world, peer, Some(state(&world, 2, 3, &["new"])));
-    assert_eq!(rotate(&world, peer).await, saved(&[2, 3], &["site", "new"]));
+    answer(&world, peer, Some(state(&world, &[], 3, &["new"])));
+    assert_eq!(rotate(&world, peer).await, saved(&[3, 2], &["new", "site"]));
 
+    let state = world.nodes.borrow_mut().insert(peer, None).flatten();
+    assert!(world.create_with(|options| options.forgets_node = Some(peer)).await.is_err());
+    answer(&world, peer, state);
     world.create_with(|options| options.forgets_node = Some(peer)).await.unwrap();
     assert_eq!(rotate(&world, peer).await, saved(&[3], &["new"]));
 }
@@ -71,19 +78,21 @@ async fn what_a_peer_has_lost_stays_in_the_backups_until_it_is_given_up() {
 async fn a_key_that_cannot_be_read_stays_and_one_that_was_removed_goes() {
     let world = World::with(&[1]).encrypted();
     let peer = PeerId::random();
-    answer(&world, peer, Some(state(&world, 1, 2, &["a", "b"])));
+    answer(&world, peer, Some(state(&world, &[], 2, &["a", "b"])));
     rotate(&world, peer).await;
-    let mut failing = state(&world, 1, 3, &["b"]);
+    let mut failing = state(&world, &[2], 3, &["b"]);
     failing.error = Some("a is damaged".into());
 
     answer(&world, peer, Some(failing));
-    assert_eq!(rotate(&world, peer).await, saved(&[3], &["a", "b"]));
+    assert_eq!(rotate(&world, peer).await, saved(&[3], &["b", "a"]));
     assert_eq!(
         world.problems().await,
         [format!("the last backup could not save keys of the peer {peer}: a is damaged")]
     );
 
-    answer(&world, peer, Some(state(&world, 1, 3, &["b"])));
+    let mut removed = state(&world, &[2], 3, &["b"]);
+    removed.removed_keys = vec![id("a").to_string()];
+    answer(&world, peer, Some(removed));
     assert_eq!(rotate(&world, peer).await, saved(&[3], &["b"]));
     assert_eq!(world.problems().await, [""; 0]);
 }
@@ -144,5 +153,25 @@ async fn a_prune_keeps_the_blocks_that_only_the_file_system_of_a_running_backup_
         let _one_can_fail = futures::join!(world.create(20), prune);
 
         assert!(world.try_read_back().await.is_ok(), "after {millis} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_is_away_for_a_while_is_merged_when_it_is_back() {
+    for file in [manifest::MANIFEST, "nodes-000001.json"] {
+        let old = World::with(&[1]).encrypted();
+        let peer = PeerId::random();
+        fill(&old, peer, 2);
+        let path = manifest::path(&old.create(1).await.unwrap().id, file);
+        let world = old.stranger();
+        world.nodes.borrow_mut().clear();
+        let bytes = world.bucket(0).get(&path).await.unwrap().unwrap();
+        world.bucket(0).delete(&path).await.unwrap();
+        world.take_over().await.unwrap();
+        world.bucket(0).put(&path, bytes).await.unwrap();
+
+        world.prune_by(1, Retention { last: 1, ..Retention::default() }, true).await.unwrap();
+
+        assert_eq!(rotate(&world, peer).await, saved(&[2], &["site"]), "{file}");
     }
 }

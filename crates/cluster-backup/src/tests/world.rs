@@ -267,7 +267,7 @@ impl Source for World {
     }
 
     async fn records(&self, _: bool) -> Result<Records> {
-        Ok([("users".to_owned(), vec![1])].into())
+        Ok([("record".to_owned(), vec![1])].into())
     }
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool> {

@@ -14,13 +14,10 @@ use parking_lot::Mutex;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The longest name of a key in bytes. Its file name then has 244.
 const NAME_BYTES_MAX: usize = 150;
-
-/// The file with the mark of the [generation](super::export).
-const MARK: &str = "generation";
 
 /// What is signed before a message, so that the signature is valid for nothing else. As in Kubo.
 const MESSAGE_PREFIX: &[u8] = b"libp2p-key signed message:";
@@ -97,23 +94,9 @@ impl Keystore {
         if self.named(name)?.is_some() {
             return Err(invalid(format!("key with name '{name}' already exists")));
         }
-        self.write(&path, &bytes).map(|()| id(&key))
-    }
-
-    pub(crate) fn mark(&self) -> Result<Option<Vec<u8>>, ConnectorError> {
-        match fs::read(self.folder.join(MARK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(|error| self.failed(&error)),
-        }
-    }
-
-    pub(crate) fn set_mark(&self, mark: &[u8]) -> Result<(), ConnectorError> {
-        self.write(&self.folder.join(MARK), mark)
-    }
-
-    /// Whether a key was ever added. The folder stays when the last one is removed.
-    pub(crate) fn was_used(&self) -> Result<bool, ConnectorError> {
-        self.folder.try_exists().map_err(|error| self.failed(&error))
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
+        created.and_then(|()| file::replace(&path, &bytes, PRIVATE)).map_err(|error| self.failed(&error))?;
+        self.sync().map(|()| id(&key))
     }
 
     /// The file of a key, and its IPNS name. It is not encoded again, because libp2p writes no RSA keys.
@@ -212,12 +195,6 @@ impl Keystore {
             }
             _ => Err(invalid(format!("the name of a key must have 1 to {NAME_BYTES_MAX} bytes"))),
         }
-    }
-
-    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), ConnectorError> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
-        created.and_then(|()| file::replace(path, bytes, PRIVATE)).map_err(|error| self.failed(&error))?;
-        self.sync()
     }
 
     fn sync(&self) -> Result<(), ConnectorError> {

@@ -61,9 +61,9 @@ impl Node {
     }
 
     pub(crate) async fn restore_key(self: &Arc<Self>, saved: ExportedKey) -> Result<String, ConnectorError> {
-        let ExportedKey { name: wanted, key, record } = saved;
+        let ExportedKey { name: wanted, key, record, .. } = saved;
         let (label, key) = self.blocking(move |node| node.own.keys.restore(&wanted, key)).await?;
-        let Some(record) = record else { return Ok(label) };
+        let Some((_, record)) = record else { return Ok(label) };
         let name = key.public().to_peer_id();
         let invalid = |why| ConnectorError::Invalid(format!("the record of {name} is invalid: {why}"));
         let saved = Record::verify(name, record, Timestamp::ZERO).map_err(invalid)?;

@@ -190,7 +190,10 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     match (human::left_behind(&wait_until_drained(client, peer, true).await?), before) {
         (Some(left), _) => eprintln!("warning: {name} has left the cluster, but {left}"),
         (None, Ok(DrainProgress { answers: true, .. })) => {
-            eprintln!("{name} has left the cluster: its machine can be switched off")
+            eprintln!("{name} has left the cluster: its machine can be switched off");
+            eprintln!(
+                "note: keys of IPNS names and the mutable file system of its node do not move: if it has any, keep its disk, or a backup of them"
+            );
         }
         _ => eprintln!("{name} is not a member any more"),
     }

@@ -148,7 +148,7 @@ fn node_of(peer: &Peer) -> Option<Arc<dyn IpfsNode>> {
 fn files_of(scheduler: &Scheduler, peer: &Peer) -> Result<Option<Cid>, String> {
     let node = node_of(peer).expect("it runs");
     let read = async move {
-        let Some(root) = node.export().await.expect("the disk works").and_then(|it| it.files) else { return Ok(None) };
+        let Some(root) = node.export().await.expect("the disk works").files else { return Ok(None) };
         let pages: Vec<_> = node.survey(root).try_collect().await.expect("the disk works");
         let is_whole = pages.iter().all(|page| page.missing.is_empty());
         is_whole.then_some(Some(root)).ok_or(format!("the mutable file system {root} lacks a block"))

@@ -76,13 +76,16 @@ fn proc_keys_that_a_node_has_lost_outlive_new_ones() {
     ctl(&node, 0, "backup create");
     fs::write(keys.join("key_me"), "cut").expect("written");
     let new = node.json("key/gen?arg=new")["Id"].clone();
+    node.ok("key/gen?arg=removed");
+    ctl(&node, 3, "backup create");
+    node.ok("key/rm?arg=removed");
     assert!(ctl(&node, 3, "backup create").contains("key_me is not a key"));
     ctl(&node, 0, "backup prune --keep 1");
 
     ctl(&node, 0, &format!("backup restore --node {}", id_of(&node)));
 
     let listed = node.json("key/list");
-    assert_eq!([1, 2, 3].map(|at| listed["Keys"][at]["Id"].clone()), [damaged, lost, new]);
+    assert_eq!([1, 2, 3, 4].map(|at| listed["Keys"][at]["Id"].clone()), [damaged, lost, new, json!(null)]);
 }
 
 #[test]
@@ -119,4 +122,17 @@ fn proc_a_restore_keeps_existing_files_and_a_plain_backup_has_no_keys() {
     let read = |path: &str| node.ok(&format!("files/read?arg={path}"));
     assert_eq!([read("/file"), read(&format!("/restored-{root}/file"))], ["second", "first"]);
     assert!(!node.ok("key/list").contains("site"));
+}
+
+#[test]
+fn proc_a_restore_of_one_pin_says_that_its_users_stay_behind() {
+    let home = tempfile::tempdir().expect("a folder");
+    let old = node(home.path(), "");
+    ctl(&old, 0, "pin add --wait bafkqablimvwgy3y");
+    ctl(&old, 0, "user add ada --role admin --password pw");
+    ctl(&old, 0, "--force-http --basic-auth ada:pw backup create");
+
+    let said = ctl(&node(home.path(), ""), 0, "backup restore bafkqablimvwgy3y");
+
+    assert!(said.contains("the backup has users, and this cluster has none"), "{said}");
 }
