@@ -60,9 +60,6 @@ pub(crate) async fn run(
     if !takes_over {
         survey.check_is_ours(&job.bucket).await?;
     }
-    if let Some(peer) = forgets_node {
-        check_can_forget(source, peer).await?;
-    }
     job.accept();
     let sequence = history.begin(&id, &survey, takes_over).await?;
     manifest::begin(&job.bucket, &id, sequence, history.me).await?;
@@ -131,19 +128,6 @@ pub(crate) async fn run(
     history.finish(&backup, sequence).await?;
     job.report(BackupReport::Backup(backup.clone())).await;
     Ok(backup)
-}
-
-/// The backup must have what a member has now.
-async fn check_can_forget(source: &impl Source, peer: PeerId) -> Result<()> {
-    if source.members().await?.contains(&peer)
-        && let Err(error) = source.node_state(peer, "").await
-        && !error.is_unknown_call()
-    {
-        return Err(Error::Invalid(format!(
-            "cannot forget {peer}: it is a member, and does not answer: {error} (start it, or remove it)"
-        )));
-    }
-    Ok(())
 }
 
 /// Returns the pins that were not `listed` before: all except the roots of sharded content, and these roots.
@@ -236,16 +220,25 @@ impl<S: Source> Creation<'_, S> {
     async fn save_nodes(&self, packer: &Packer<'_>, gathered: &Gathered) -> Result<()> {
         gathered.merged_entry().iter().try_for_each(|entry| self.nodes.add(entry))?;
         for (peer, node) in &gathered.nodes {
-            node.keys_entry(*peer).iter().try_for_each(|entry| self.nodes.add(entry))?;
+            node.records(*peer, self.job.bucket.key.as_ref()).try_for_each(|entry| self.nodes.add(&entry))?;
             for root in &node.files {
-                self.save_files(packer, *peer, *root, gathered.current.get(peer) == Some(root)).await?;
+                let is_current = gathered.current.get(peer) == Some(root);
+                if self.save_files(packer, *peer, *root, is_current).await? || !is_current {
+                    continue;
+                }
+                for replaced in gathered.replaced.get(peer).into_iter().flatten() {
+                    let pin = nodes::files_pin(*peer, *replaced);
+                    if self.save_content(packer, &pin).await?.is_none() {
+                        self.nodes.add(&StateEntry::Pin(pin))?;
+                    }
+                }
             }
         }
         Ok(())
     }
 
-    /// A current file system can change meanwhile, and its old blocks can then be collected.
-    async fn save_files(&self, packer: &Packer<'_>, peer: PeerId, root: Cid, is_current: bool) -> Result<()> {
+    /// Returns whether it is whole. A current file system can change meanwhile, and its old blocks can then be collected.
+    async fn save_files(&self, packer: &Packer<'_>, peer: PeerId, root: Cid, is_current: bool) -> Result<bool> {
         let mut pin = nodes::files_pin(peer, root);
         let mut lack = self.save_content(packer, &pin).await?;
         for _ in 1..READINGS_MAX {
@@ -260,13 +253,17 @@ impl<S: Source> Creation<'_, S> {
             pin.cid = root;
             lack = self.save_content(packer, &pin).await?;
         }
-        let Some(lack) = lack else { return Ok(self.nodes.add(&StateEntry::Pin(pin))?) };
+        let Some(lack) = lack else {
+            self.nodes.add(&StateEntry::Pin(pin))?;
+            return Ok(true);
+        };
         let advice = match is_current {
             true => "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`".into(),
             false => format!("restore what is left, and run `backup create --forget-node {peer}`"),
         };
         self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
-        Ok(self.nodes_incomplete.add(&StateEntry::Pin(pin))?)
+        self.nodes_incomplete.add(&StateEntry::Pin(pin))?;
+        Ok(false)
     }
 
     /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.

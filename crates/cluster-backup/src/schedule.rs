@@ -147,7 +147,7 @@ async fn update_metrics(this: &BackupComponent, history: &History<PeerMemory>) -
     Ok(())
 }
 
-/// Makes the plans follow the configuration. Returns whether the schedule has work. A new cluster without pins has none: it may be
+/// Makes the plans follow the configuration. Returns whether the schedule has work. A new cluster without pins, keys and files has none: it may be
 /// waiting for a restore.
 async fn update_plans(
     this: &BackupComponent,
@@ -166,13 +166,25 @@ async fn update_plans(
         return Ok(false);
     }
     let has_begun = remembered.last_finished(&history.place).is_some() || history.inherited.is_some();
-    if !has_begun && this.parts.rpc.call::<Cluster::StateInfo>(Target::Local, ()).await?.pins == 0 {
+    if !has_begun && is_empty(this).await? {
         return Ok(false);
     }
     if remembered.plan(&history.place).is_none_or(|plan| plan.peer == history.me) {
         write_plan(this, config, history).await?;
     }
     Ok(true)
+}
+
+async fn is_empty(this: &BackupComponent) -> Result<bool, ClusterError> {
+    let rpc = &this.parts.rpc;
+    if rpc.call::<Cluster::StateInfo>(Target::Local, ()).await?.pins > 0 {
+        return Ok(false);
+    }
+    let ask = |peer| {
+        in_time(&*this.parts.clock, OFFERED_WITHIN, rpc.call::<Backups::Node>(Target::Peer(peer), String::new()))
+    };
+    let states = join_all(rpc.call::<Consensus::TrustedPeers>(Target::Local, ()).await?.into_iter().map(ask)).await;
+    Ok(states.into_iter().flatten().flatten().all(|state| state.files.is_none() && state.key_count == 0))
 }
 
 async fn write_plan(

@@ -95,8 +95,6 @@ pub struct NodeExport {
     pub files: Option<Cid>,
     /// The latest roots that were exported before. The current one has come from these, and from no root that the node has lost.
     pub earlier_files: Vec<Cid>,
-    /// The IPNS names of the latest keys that were removed on purpose.
-    pub removed_keys: Vec<PeerId>,
     /// The node's own key is among them only if it has published with that.
     pub keys: Vec<ExportedKey>,
     /// Why other keys cannot be read.

@@ -87,11 +87,11 @@ impl Keys for EmbeddedContent {
     }
 
     async fn remove_key(&self, name: String) -> Result<PeerId, ConnectorError> {
-        self.node.blocking(move |node| node.remove_key(&name)).await
+        self.node.blocking(move |node| node.own.keys.remove(&name)).await
     }
 
     async fn rename_key(&self, from: String, to: String, force: bool) -> Result<(PeerId, bool), ConnectorError> {
-        self.node.blocking(move |node| node.rename_key(&from, &to, force)).await
+        self.node.blocking(move |node| node.own.keys.rename(&from, &to, force)).await
     }
 
     async fn restore_key(&self, key: ExportedKey) -> Result<String, ConnectorError> {

@@ -200,8 +200,6 @@ pub struct NodeState {
     pub files: Option<Cid>,
     /// The roots that it has given to earlier backups. The current one replaces only these.
     pub earlier_files: Vec<Cid>,
-    /// The IPNS names of the keys that were removed on purpose.
-    pub removed_keys: Vec<String>,
     /// The keys of its names, encrypted with the peer's own key for backups, in hexadecimal. `None`: they are not sent.
     pub keys: Option<String>,
     /// The number of these keys, also if they are not sent.

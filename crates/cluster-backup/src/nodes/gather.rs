@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::manifest::{self, NODES, Stored};
 use crate::source::Source;
-use cluster_component::rpc::RpcErrorKind;
+use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_types::backup::NodeState;
 use cluster_types::{Cid, PeerId, StateEntry};
 use futures::future::join_all;
@@ -23,29 +23,40 @@ pub(crate) struct Gathered {
     pub(crate) nodes: Nodes,
     /// The roots that the members have now.
     pub(crate) current: BTreeMap<PeerId, Cid>,
+    /// The roots from which these have come. They are needed only if the current one lacks content.
+    pub(crate) replaced: BTreeMap<PeerId, Vec<Cid>>,
     /// What the backup should have, and lacks.
     pub(crate) failure: Option<String>,
     merged: BTreeSet<String>,
 }
 
-/// Asks all members. `backups` are the earlier ones, the oldest first; nothing of the peer `forgotten` is taken from them.
+/// Asks all members. `backups` are the earlier ones, the oldest first; nothing of the peer `forgotten` is taken from them,
+/// unless it is a member that does not give all that it has.
 pub(crate) async fn gather(
     job: &Job,
     source: &impl Source,
     backups: &[Stored],
-    forgotten: Option<PeerId>,
+    mut forgotten: Option<PeerId>,
 ) -> Result<Gathered> {
     let mut all = Gathered::default();
     let mut earlier = all.merge(job, backups).await?;
-    earlier.retain(|peer, _| Some(*peer) != forgotten);
     let key_name = job.bucket.key.as_ref().map(Key::name).unwrap_or_default();
     let ask = async |peer| (peer, source.node_state(peer, &key_name).await);
     for (peer, answer) in join_all(source.members().await?.into_iter().map(ask)).await {
+        let is_whole = answer.as_ref().map_or_else(RpcError::is_unknown_call, |state| state.error.is_none());
+        if forgotten.take_if(|forgotten| *forgotten == peer && !is_whole).is_some() {
+            job.object_damaged(
+                format!("the peer {peer}"),
+                "is not forgotten: it is a member, and does not give all that it has",
+            )
+            .await;
+        }
         match answer {
             Ok(state) => {
                 let saved = earlier.entry(peer).or_default();
-                saved.files.retain(|root| !state.earlier_files.contains(root));
-                saved.keys.retain(|key| !state.removed_keys.contains(&key.id));
+                saved.failure = None;
+                let replaced = saved.files.extract_if(.., |root| state.earlier_files.contains(root));
+                all.replaced.insert(peer, replaced.collect());
                 all.add(job, peer, state).await;
             }
             // Peers of the reference and of earlier versions do not have the call.
@@ -54,9 +65,10 @@ pub(crate) async fn gather(
             Err(error) if matches!(error.kind, RpcErrorKind::Unreachable | RpcErrorKind::NotReady) => {
                 job.note(format!("cannot ask the peer {peer} for its keys and its mutable file system: {error}")).await;
             }
-            Err(error) => all.fail(job, format!("the keys and files of the peer {peer}"), &error.message).await,
+            Err(error) => all.fail(job, peer, "the keys and files", error.message).await,
         }
     }
+    earlier.retain(|peer, _| Some(*peer) != forgotten);
     for (peer, saved) in earlier {
         let node = all.nodes.entry(peer).or_default();
         let given = node.files.len() + node.keys.len();
@@ -80,13 +92,13 @@ pub(crate) async fn unmerged<'a>(job: &Job, backups: &'a [Stored]) -> Result<Vec
     Ok(backups.iter().filter(is_unmerged).collect())
 }
 
-/// The lists that the latest backup with whole ones has merged. An unreadable list fails the job, because it can be whole.
+/// The lists that the latest backup with whole ones has merged.
 async fn merged_in_latest(job: &Job, backups: &[Stored]) -> Result<BTreeSet<String>> {
     'backups: for backup in backups.iter().rev().filter(|backup| backup.intact_manifest().is_some()) {
         let mut merged = BTreeSet::new();
         for file in backup.files(NODES) {
             let entries = match backup.read(&job.bucket, file).await {
-                Err(Error::Damaged { .. }) => continue 'backups,
+                Err(Error::Damaged { .. } | Error::Unreadable { .. }) => continue 'backups,
                 read => read?,
             };
             for entry in entries {
@@ -115,7 +127,7 @@ impl Gathered {
             for file in backup.files(NODES) {
                 let path = manifest::path(&backup.id, file);
                 let read = if before.contains(&path) { Ok(Vec::new()) } else { backup.read(&job.bucket, file).await };
-                if let Err(Error::Damaged { name, problem }) = read {
+                if let Err(Error::Damaged { name, problem } | Error::Unreadable { name, problem }) = read {
                     let advice = "put it back, or delete the folder of its backup and run `backup create --take-over`";
                     self.failure = Some(format!("the last backup can lack keys or files: {name} {problem} ({advice})"));
                     entries.extend(backup.salvage(job, file).await?);
@@ -125,16 +137,19 @@ impl Gathered {
                 }
             }
         }
-        Ok(parse(entries))
+        Ok(parse(entries, job.bucket.key.as_ref()))
     }
 
     async fn add(&mut self, job: &Job, peer: PeerId, state: NodeState) {
         self.current.extend(state.files.map(|root| (peer, root)));
         let keys = state.keys.map_or(Some(Vec::new()), |sealed| unseal(job.bucket.key.as_ref(), &sealed));
         let error = state.error.or_else(|| keys.is_none().then(|| "its answer is invalid".into()));
-        self.nodes.insert(peer, SavedNode { files: Vec::from_iter(state.files), keys: keys.unwrap_or_default() });
+        self.nodes.insert(
+            peer,
+            SavedNode { files: Vec::from_iter(state.files), keys: keys.unwrap_or_default(), failure: None },
+        );
         if let Some(error) = error {
-            self.fail(job, format!("keys of the peer {peer}"), &error).await;
+            self.fail(job, peer, "keys", error).await;
         } else if job.bucket.key.is_none() && state.key_count > 0 {
             let count = state.key_count;
             job.note(format!("keys of names at the peer {peer} that are left out without backup.key_file: {count}"))
@@ -142,7 +157,9 @@ impl Gathered {
         }
     }
 
-    async fn fail(&mut self, job: &Job, what: String, error: &str) {
+    async fn fail(&mut self, job: &Job, peer: PeerId, what: &str, error: String) {
+        let what = format!("{what} of the peer {peer}");
+        self.nodes.entry(peer).or_default().failure = Some(error.clone());
         self.failure = Some(format!("the last backup could not save {what}: {error}"));
         job.object_damaged(what, format!("cannot be saved: {error}")).await;
     }

@@ -1,7 +1,7 @@
 //! What the embedded node of each peer has apart from pins: the keys of its names, and its mutable file system.
 //!
-//! Only one machine has these. So a backup has all that earlier ones had, unless the node shows that it was removed on purpose, or an
-//! operator gives it up. This file has their form in a backup and between peers; `gather` decides what a new backup has.
+//! Only one machine has these. So a backup has all that earlier ones had, unless an operator gives it up, or the node
+//! shows that its current file system has come from that one. This file has their form in a backup and between peers; `gather` decides what a new backup has.
 
 mod gather;
 
@@ -21,8 +21,9 @@ use cluster_types::{Cid, PeerId, Pin, PinOptions, StateEntry, peer_id};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The beginnings of the key of a record, and of the name of a pin. The peer follows.
+/// The beginnings of the keys of records, and of the name of a pin. The peer follows.
 const KEYS: &str = "keys/";
+const FAILED: &str = "failed/";
 const FILES: &str = "files/";
 
 pub(crate) type Nodes = BTreeMap<PeerId, SavedNode>;
@@ -32,6 +33,8 @@ pub(crate) type Nodes = BTreeMap<PeerId, SavedNode>;
 pub(crate) struct SavedNode {
     pub(crate) files: Vec<Cid>,
     pub(crate) keys: Vec<SavedKey>,
+    /// Why the node could not give everything when it last answered.
+    pub(crate) failure: Option<String>,
 }
 
 /// The key and its last record are in hexadecimal.
@@ -43,13 +46,26 @@ pub(crate) struct SavedKey {
     record: Option<(u64, String)>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct TaggedKeys<K> {
+    keys: K,
+    tag: String,
+}
+
 impl SavedNode {
-    pub(crate) fn keys_entry(&self, peer: PeerId) -> Option<StateEntry> {
-        (!self.keys.is_empty()).then(|| StateEntry::Record(format!("{KEYS}{peer}"), json(&self.keys)))
+    /// The keys have a tag, because they are also read from lists that no manifest vouches for.
+    pub(crate) fn records(&self, peer: PeerId, key: Option<&Key>) -> impl Iterator<Item = StateEntry> {
+        let keys = key.filter(|_| !self.keys.is_empty()).map(|key| {
+            let tagged = TaggedKeys { tag: tag_of(key, peer, &self.keys), keys: &self.keys };
+            StateEntry::Record(format!("{KEYS}{peer}"), json(&tagged))
+        });
+        keys.into_iter()
+            .chain(self.failure.clone().map(|text| StateEntry::Record(format!("{FAILED}{peer}"), text.into())))
     }
 
     /// Adds what it lacks. A key gets the record with the higher sequence number.
     fn add_earlier(&mut self, earlier: Self) {
+        self.failure = self.failure.take().or(earlier.failure);
         for root in earlier.files {
             if !self.files.contains(&root) {
                 self.files.push(root);
@@ -93,20 +109,33 @@ pub(crate) fn files_pin(peer: PeerId, root: Cid) -> Pin {
 }
 
 /// Reads the lines of backups, the latest first. Those of another form are ignored.
-pub(crate) fn parse(entries: impl IntoIterator<Item = StateEntry>) -> Nodes {
-    let peer_in = |name: &str, prefix| peer_id::parse(name.strip_prefix(prefix)?).ok();
-    let part = |entry| match entry {
-        StateEntry::Pin(pin) => Some((peer_in(&pin.options.name, FILES)?, vec![pin.cid], Vec::new())),
-        StateEntry::Record(key, value) => {
-            Some((peer_in(&key, KEYS)?, Vec::new(), serde_json::from_slice(&value).ok()?))
-        }
-        StateEntry::Requests(_) => None,
-    };
+pub(crate) fn parse(entries: impl IntoIterator<Item = StateEntry>, key: Option<&Key>) -> Nodes {
     let mut nodes = Nodes::new();
-    for (peer, files, keys) in entries.into_iter().filter_map(part) {
-        nodes.entry(peer).or_default().add_earlier(SavedNode { files, keys });
+    for (peer, part) in entries.into_iter().filter_map(|entry| parse_entry(entry, key)) {
+        nodes.entry(peer).or_default().add_earlier(part);
     }
     nodes
+}
+
+fn parse_entry(entry: StateEntry, key: Option<&Key>) -> Option<(PeerId, SavedNode)> {
+    let peer_in = |name: &str, prefix| peer_id::parse(name.strip_prefix(prefix)?).ok();
+    let empty = SavedNode::default();
+    match entry {
+        StateEntry::Pin(pin) => Some((peer_in(&pin.options.name, FILES)?, SavedNode { files: vec![pin.cid], ..empty })),
+        StateEntry::Record(name, value) if name.starts_with(FAILED) => {
+            Some((peer_in(&name, FAILED)?, SavedNode { failure: String::from_utf8(value).ok(), ..empty }))
+        }
+        StateEntry::Record(name, value) => {
+            let peer = peer_in(&name, KEYS)?;
+            let TaggedKeys::<Vec<SavedKey>> { keys, tag } = serde_json::from_slice(&value).ok()?;
+            (tag == tag_of(key?, peer, &keys)).then_some((peer, SavedNode { keys, ..empty }))
+        }
+        StateEntry::Requests(_) => None,
+    }
+}
+
+fn tag_of(key: &Key, peer: PeerId, keys: &[SavedKey]) -> String {
+    key.tag(&json(&(KEYS, peer.to_string(), keys)))
 }
 
 /// The valid lines about the nodes in a backup. Damage is reported.
@@ -124,7 +153,7 @@ pub(crate) async fn own_state(
     config: &BackupConfig,
     key_name: &str,
 ) -> Result<NodeState, ConnectorError> {
-    let NodeExport { files, earlier_files, removed_keys, keys, error } = node.export().await?;
+    let NodeExport { files, earlier_files, keys, error } = node.export().await?;
     let mut state = NodeState::default();
     state.files = files;
     state.earlier_files = earlier_files;
@@ -132,7 +161,6 @@ pub(crate) async fn own_state(
     if key_name.is_empty() {
         return Ok(state);
     }
-    state.removed_keys = removed_keys.iter().map(PeerId::to_string).collect();
     state.error = error.map(|error| error.to_string());
     match blocking(|| location::key(config)) {
         _ if keys.is_empty() => {}

@@ -25,11 +25,12 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let survey = history.survey(&job.bucket).await?;
     let (backup, later) = super::choose(&survey.backups, order)?;
+    let key = job.bucket.key.as_ref();
     let mut is_damaged = false;
     let mut others = BTreeSet::new();
     for file in backup.files(NODES) {
         // Damage is reported below.
-        let ids = backup.read(&job.bucket, file).await.map(|entries| nodes::parse(entries).into_keys());
+        let ids = backup.read(&job.bucket, file).await.map(|entries| nodes::parse(entries, key).into_keys());
         is_damaged |= ids.is_err();
         others.extend(ids.into_iter().flatten());
     }
@@ -38,9 +39,18 @@ pub(crate) async fn run(
     }
     job.accept();
     super::report_choice(job, &survey, (backup, later), order).await?;
-    let saved = nodes::parse(nodes::salvage(job, backup).await?).remove(&peer);
+    let saved = nodes::parse(nodes::salvage(job, backup).await?, key).remove(&peer);
     let saved = saved.ok_or_else(|| no_such_node(backup, peer, &others))?;
     super::records::note_if_open(job, rpc, backup).await?;
+    if let Some(error) = &saved.failure {
+        job.object_damaged(
+            format!("the peer {peer}"),
+            format!("could not give all its keys and files to the backup: {error}"),
+        )
+        .await;
+    } else if key.is_none() {
+        job.note("a backup that is not encrypted has no keys of names").await;
+    }
     for key in &saved.keys {
         restore_key(job, node, key, order.is_dry_run).await;
     }
@@ -55,7 +65,7 @@ pub(crate) async fn run(
 
 /// Says what a restore of everything leaves in the backup.
 pub(super) async fn announce(job: &Job, backup: &Stored) -> Result<()> {
-    let saved = nodes::parse(nodes::salvage(job, backup).await?);
+    let saved = nodes::parse(nodes::salvage(job, backup).await?, job.bucket.key.as_ref());
     for peer in saved.keys() {
         let advice = format!("run `backup restore --node {peer}` at the peer that should have them");
         job.note(format!("the keys and files of the peer {peer} are not restored ({advice})")).await;

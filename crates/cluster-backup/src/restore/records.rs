@@ -52,16 +52,15 @@ pub(super) async fn restore(
     Ok(())
 }
 
-/// For a restore without users: says so if the cluster of the backup had some, and this one needs no login.
+/// For a restore without users: says so if the cluster of the backup can have had some, and this one needs no login.
 pub(super) async fn note_if_open(job: &Job, rpc: &Rpc, backup: &Stored) -> Result<()> {
-    let mut had_users = false;
+    let mut had_users = backup.intact_manifest().is_none();
     for file in backup.files(RECORDS) {
-        let entries = backup.read(&job.bucket, file).await.unwrap_or_default();
-        had_users |= entries.iter().any(|entry| matches!(entry, StateEntry::Record(key, _) if key == HAS_USERS));
+        let is_mark = |entry: &StateEntry| matches!(entry, StateEntry::Record(key, _) if key == HAS_USERS);
+        had_users |= backup.read(&job.bucket, file).await.map_or(true, |entries| entries.iter().any(is_mark));
     }
     if had_users && !rpc.call::<Accounts::Records>(Target::Local, HAS_USERS.into()).await?.contains_key(HAS_USERS) {
-        let problem =
-            "the backup has users, and this cluster has none, so whoever reaches its APIs can use what is restored";
+        let problem = "this cluster has no users, and that of the backup can have had some, so whoever reaches its APIs can use what is restored";
         job.note(format!("{problem} (restore them with --users, or run `ipfs-cluster-ctl user add`)")).await;
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! The keys and the mutable file systems of single peers.
 
 use super::world::{World, block, blocks_of, pin};
+use crate::encryption::Key;
 use crate::manifest::{self, NODES};
 use crate::nodes;
 use crate::retention::Retention;
@@ -47,7 +48,9 @@ async fn rotate(world: &World, peer: PeerId) -> Saved {
     assert_eq!(world.read_back().await, 1);
     let job = world.job(0).0;
     let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
-    let node = nodes::parse(nodes::salvage(&job, &backup).await.unwrap()).remove(&peer).unwrap_or_default();
+    let node = nodes::parse(nodes::salvage(&job, &backup).await.unwrap(), world.key.as_ref())
+        .remove(&peer)
+        .unwrap_or_default();
     (node.files, node.keys.into_iter().map(|key| key.name).collect())
 }
 
@@ -68,14 +71,15 @@ async fn what_a_peer_has_lost_stays_in_the_backups_until_it_is_given_up() {
     assert_eq!(rotate(&world, peer).await, saved(&[3, 2], &["new", "site"]));
 
     let state = world.nodes.borrow_mut().insert(peer, None).flatten();
-    assert!(world.create_with(|options| options.forgets_node = Some(peer)).await.is_err());
+    world.create_with(|options| options.forgets_node = Some(peer)).await.unwrap();
+    assert_eq!(rotate(&world, peer).await, saved(&[3, 2], &["new", "site"]));
     answer(&world, peer, state);
     world.create_with(|options| options.forgets_node = Some(peer)).await.unwrap();
     assert_eq!(rotate(&world, peer).await, saved(&[3], &["new"]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_cannot_be_read_stays_and_one_that_was_removed_goes() {
+async fn a_key_that_cannot_be_read_stays_and_is_reported() {
     let world = World::with(&[1]).encrypted();
     let peer = PeerId::random();
     answer(&world, peer, Some(state(&world, &[], 2, &["a", "b"])));
@@ -90,10 +94,8 @@ async fn a_key_that_cannot_be_read_stays_and_one_that_was_removed_goes() {
         [format!("the last backup could not save keys of the peer {peer}: a is damaged")]
     );
 
-    let mut removed = state(&world, &[2], 3, &["b"]);
-    removed.removed_keys = vec![id("a").to_string()];
-    answer(&world, peer, Some(removed));
-    assert_eq!(rotate(&world, peer).await, saved(&[3], &["b"]));
+    answer(&world, peer, Some(state(&world, &[2], 3, &["a", "b"])));
+    assert_eq!(rotate(&world, peer).await, saved(&[3], &["a", "b"]));
     assert_eq!(world.problems().await, [""; 0]);
 }
 
@@ -174,4 +176,35 @@ async fn a_list_that_is_away_for_a_while_is_merged_when_it_is_back() {
 
         assert_eq!(rotate(&world, peer).await, saved(&[2], &["site"]), "{file}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_system_that_lacks_content_does_not_replace_a_whole_one() {
+    let world = World::with(&[]);
+    let peer = PeerId::random();
+    fill(&world, peer, 2);
+    world.create(1).await.unwrap();
+    answer(&world, peer, Some(state(&world, &[2], 3, &[])));
+    world.blocks.borrow_mut().clear();
+
+    world.create(1).await.unwrap();
+
+    let job = world.job(0).0;
+    let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
+    assert_eq!(nodes::parse(nodes::salvage(&job, &backup).await.unwrap(), None)[&peer].files, saved(&[2, 3], &[]).0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_keys_that_were_saved_with_the_secret_key_count() {
+    let world = World::with(&[]).encrypted();
+    let peer = PeerId::random();
+    fill(&world, peer, 2);
+    world.create(1).await.unwrap();
+    let job = world.job(0).0;
+    let entries = nodes::salvage(&job, &manifest::list(&job.bucket).await.unwrap()[0]).await.unwrap();
+
+    let counts = [world.key.as_ref(), Some(&Key::generate()), None]
+        .map(|key| nodes::parse(entries.clone(), key)[&peer].keys.len());
+
+    assert_eq!(counts, [1, 0, 0]);
 }

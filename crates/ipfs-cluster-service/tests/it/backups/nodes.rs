@@ -2,7 +2,7 @@
 
 use super::expect;
 use super::shared::KEY;
-use crate::crdt_cluster::can_choose;
+use crate::crdt_cluster::{can_choose, until};
 use crate::embedded::add;
 use crate::ipfs_api::Node;
 use serde_json::json;
@@ -76,13 +76,10 @@ fn proc_keys_that_a_node_has_lost_outlive_new_ones() {
     ctl(&node, 0, "backup create");
     fs::write(keys.join("key_me"), "cut").expect("written");
     let new = node.json("key/gen?arg=new")["Id"].clone();
-    node.ok("key/gen?arg=removed");
-    ctl(&node, 3, "backup create");
-    node.ok("key/rm?arg=removed");
     assert!(ctl(&node, 3, "backup create").contains("key_me is not a key"));
     ctl(&node, 0, "backup prune --keep 1");
 
-    ctl(&node, 0, &format!("backup restore --node {}", id_of(&node)));
+    assert!(ctl(&node, 3, &format!("backup restore --node {}", id_of(&node))).contains("could not give all"));
 
     let listed = node.json("key/list");
     assert_eq!([1, 2, 3, 4].map(|at| listed["Keys"][at]["Id"].clone()), [damaged, lost, new, json!(null)]);
@@ -134,5 +131,15 @@ fn proc_a_restore_of_one_pin_says_that_its_users_stay_behind() {
 
     let said = ctl(&node(home.path(), ""), 0, "backup restore bafkqablimvwgy3y");
 
-    assert!(said.contains("the backup has users, and this cluster has none"), "{said}");
+    assert!(said.contains("this cluster has no users"), "{said}");
+}
+
+#[test]
+fn proc_the_schedule_saves_a_cluster_that_has_files_and_no_pins() {
+    let home = tempfile::tempdir().expect("a folder");
+    let node = Node::start(|file| file["maintenance"]["backup"] = json!({ "location": home.path(), "interval": "2s" }));
+
+    node.send("files/write?arg=/file&create", "only copy").expect("written");
+
+    until(&node.peer, &["backup", "ls"], |list| list.contains("| complete | 0 pins |"));
 }
