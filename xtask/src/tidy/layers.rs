@@ -62,10 +62,14 @@ const LAYERS: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] =
     &["cluster-testkit", "cluster-datastore", "cluster-client", "cluster-types", "dag", "cluster-peer"];
 
-/// Additional imports for the tests of single crates: whole clusters are simulated with a consensus, and with the
-/// embedded node.
-const FOR_TESTS_OF: &[(&str, &str)] =
-    &[("cluster-peer", "cluster-crdt"), ("cluster-peer", "cluster-raft"), ("cluster-peer", "cluster-embedded")];
+/// Additional imports for the tests of single crates: whole clusters are simulated with a consensus, the embedded node and
+/// backups.
+const FOR_TESTS_OF: &[(&str, &str)] = &[
+    ("cluster-peer", "cluster-crdt"),
+    ("cluster-peer", "cluster-raft"),
+    ("cluster-peer", "cluster-embedded"),
+    ("cluster-peer", "cluster-backup"),
+];
 
 /// External crates that only these of our crates can use. `dependencies.rs` has those that none can.
 const GUARDED: &[(&str, &[&str])] = &[
