@@ -228,9 +228,8 @@ impl<S: Source> Creation<'_, S> {
                 }
                 for replaced in gathered.replaced.get(peer).into_iter().flatten() {
                     let pin = nodes::files_pin(*peer, *replaced);
-                    if self.save_content(packer, &pin).await?.is_none() {
-                        self.nodes.add(&StateEntry::Pin(pin))?;
-                    }
+                    let lack = self.save_content(packer, &pin).await?;
+                    if lack.is_some() { &self.nodes_incomplete } else { &self.nodes }.add(&StateEntry::Pin(pin))?;
                 }
             }
         }

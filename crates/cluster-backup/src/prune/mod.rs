@@ -11,7 +11,7 @@ use crate::manifest::{self, Flaw, INCOMPLETE, STARTED, Stored};
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
 use crate::walk::{Walk, replaced_by};
-use crate::{nodes, pack};
+use crate::{index, nodes, pack};
 use cluster_types::backup::{BackupReport, BackupState};
 use cluster_types::{StateEntry, Timestamp};
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     }
     let (kept, expired): (Vec<_>, Vec<_>) = all.iter().partition(|backup| match backup.manifest {
         Some(_) => retained.contains(backup.id.as_str()),
-        None => can_be_running(job, backup, all, &catalog),
+        None => retained.contains(backup.id.as_str()) || can_be_running(job, backup, all, &catalog),
     });
     let needed = mark(job, &catalog, &kept).await?;
     if !order.is_dry_run {
@@ -123,6 +123,7 @@ fn can_be_running(job: &Job, backup: &Stored, all: &[Stored], catalog: &Catalog)
 async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table> {
     let mut needed = Table::new(&job.scratch)?;
     let mut whole = Table::new(&job.scratch)?;
+    let (missing, missing_packs) = blocks_of_missing_packs(job).await?;
     for backup in backups {
         // If its manifest is damaged, its lists still say what can be restored.
         for file in backup.lists().filter(|file| manifest::has_roots(file)) {
@@ -135,14 +136,30 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                     continue;
                 }
                 let mut walk = Walk::new(catalog, &pin);
-                while let Some(block) = walk.next_placed().await? {
+                let mut was_saved = false;
+                while let Some((cid, block)) = walk.next().await? {
+                    let Some(block) = block else {
+                        was_saved |= missing.get(&catalog::key(&cid))?.is_some();
+                        walk.lacks(cid, "is not in the backup");
+                        continue;
+                    };
+                    walk.follow(&block);
                     if needed.insert(&catalog::key(&block.entry.cid), Default::default())? {
                         catalog.need(&block);
                     }
                 }
                 match walk.lack() {
                     None => drop(whole.insert(&key, Default::default())?),
-                    Some(_) if manifest::lacks_content(file) => {}
+                    Some(_) if manifest::lacks_content(file) && !was_saved => {}
+                    Some(_) if manifest::lacks_content(file) => {
+                        let names =
+                            Vec::from_iter(missing_packs.iter().take(3).map(|name| pack::path(name))).join(", ");
+                        return Err(Error::Invalid(format!(
+                            "nothing was pruned, because {} needs a CAR file that is missing, such as {names} (put it back, or accept \
+                             its loss by deleting its file in `index`)",
+                            pin.cid
+                        )));
+                    }
                     Some(lack) => {
                         let problem = format!("lacks content of {}, so nothing was pruned: {lack}", pin.cid);
                         return Err(Error::damaged(format!("the backup {}", backup.id), problem));
@@ -152,4 +169,18 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
         }
     }
     Ok(needed)
+}
+
+/// The blocks that an index lists whose pack is missing, and those packs. A pin that has always lacked content can need them too.
+async fn blocks_of_missing_packs(job: &Job) -> Result<(Table, Vec<String>)> {
+    let mut indexes = pack::list(&job.bucket, index::FOLDER, index::SUFFIX).await?;
+    let packs = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
+    indexes.retain(|name, _| !packs.contains_key(name));
+    let mut blocks = Table::new(&job.scratch)?;
+    for name in indexes.keys() {
+        for entry in catalog::read_index(job, name).await?.unwrap_or_default() {
+            blocks.insert(&catalog::key(&entry.cid), Default::default())?;
+        }
+    }
+    Ok((blocks, indexes.into_keys().collect()))
 }

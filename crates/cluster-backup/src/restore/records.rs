@@ -76,7 +76,8 @@ fn missing_settings(saved: &Records, existing: &Records) -> RecordEdits {
 async fn missing_users(job: &Job, saved: Records, existing: &Records, order: &RestoreOrder) -> RecordEdits {
     let is_missing = |name: &String| Account::read(existing, name).is_none();
     let names: BTreeSet<String> = Account::all(&saved).map(|account| account.name).filter(is_missing).collect();
-    if names.is_empty() {
+    // An interruption can have left the users without the record that requires a login.
+    if names.is_empty() && (existing.contains_key(HAS_USERS) || Account::all(&saved).next().is_none()) {
         return Vec::new();
     }
     if existing.contains_key(HAS_USERS) && !order.adds_users {

@@ -253,3 +253,16 @@ async fn a_backup_that_has_lost_a_replaced_version_is_damaged() {
 
     assert_eq!(world.verify().await.1, [Damaged]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_prune_removes_the_rest_of_an_incomplete_pin_of_which_a_pack_is_away() {
+    let world = World::with(&[1]);
+    world.blocks.borrow_mut().remove(&super::world::block(1, 0).0);
+    world.create(1).await.unwrap();
+    world.bucket(0).delete(&world.names("packs").await[0]).await.unwrap();
+    let before = (world.names("packs").await, world.names("index").await);
+
+    assert!(world.prune(1).await.is_err());
+
+    assert_eq!((world.names("packs").await, world.names("index").await), before);
+}

@@ -179,19 +179,22 @@ async fn a_list_that_is_away_for_a_while_is_merged_when_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_system_that_lacks_content_does_not_replace_a_whole_one() {
+async fn a_file_system_that_lacks_content_replaces_no_other() {
     let world = World::with(&[]);
     let peer = PeerId::random();
-    fill(&world, peer, 2);
+    fill(&world, peer, 1);
     world.create(1).await.unwrap();
-    answer(&world, peer, Some(state(&world, &[2], 3, &[])));
+    answer(&world, peer, Some(state(&world, &[1], 2, &[])));
+    world.blocks.borrow_mut().remove(&block(2, 0).0);
+    world.create(1).await.unwrap();
+    answer(&world, peer, Some(state(&world, &[1, 2], 3, &[])));
     world.blocks.borrow_mut().clear();
 
     world.create(1).await.unwrap();
 
     let job = world.job(0).0;
     let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
-    assert_eq!(nodes::parse(nodes::salvage(&job, &backup).await.unwrap(), None)[&peer].files, saved(&[2, 3], &[]).0);
+    assert_eq!(nodes::parse(nodes::salvage(&job, &backup).await.unwrap(), None)[&peer].files, saved(&[1, 3, 2], &[]).0);
 }
 
 #[tokio::test(start_paused = true)]
