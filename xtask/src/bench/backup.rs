@@ -1,5 +1,5 @@
-//! Backups and restores of one peer with an embedded node, next to rclone with the same files and the same S3 server.
-//! `garage` and `rclone` must be in the `PATH`. The files are in the page cache.
+//! Encrypted backups and restores of one peer with an embedded node, next to restic with the same files and the same S3 server.
+//! `garage`, `restic` and `age-keygen` must be in the `PATH`. The files are in the page cache.
 
 use super::content::{Content, DOWNLOAD_MAX, download};
 use super::scrub::{ctl, output};
@@ -43,29 +43,32 @@ struct Work<'a> {
 impl Work<'_> {
     fn measure(&self, mib: f64) -> Result<[(&'static str, String); 5]> {
         let compared = |ours: f64, theirs: f64| {
-            format!("{:.0} MiB/s, rclone {:.0} MiB/s, {:.2} times as fast", mib / ours, mib / theirs, theirs / ours)
+            format!("{:.0} MiB/s, restic {:.0} MiB/s, {:.2} times as fast", mib / ours, mib / theirs, theirs / ours)
         };
+        output(tool("age-keygen", self.folder).args(["-o", "key"]))?;
+        self.restic(&["init"])?;
         let (mut old, _) = self.peer()?;
         let root = output(ctl(&old).args(["add", "-r", "-Q", "--wait"]).arg(&self.content.path))?;
         // The add must not count in the peak of the memory.
         old.restart(false)?;
         wait_until("the peer is not ready", || output(ctl(&old).arg("health")).is_ok())?;
-        let (backup, upload) =
-            (timed(ctl(&old).args(["backup", "create"]))?.0, self.rclone("files", ":s3:backups/rclone")?);
-        let (unchanged, report) = timed(ctl(&old).args(["backup", "create"]))?;
+        let backup = timed(ctl(&old).args(["backup", "create"]))?.0;
+        let upload = self.restic(&["backup", "files"])?;
+        let unchanged = timed(ctl(&old).args(["backup", "create"]))?.0;
+        let upload_unchanged = self.restic(&["backup", "files"])?;
         let memory = old.resident()?;
         drop(old);
 
         let (new, gateway) = self.peer()?;
-        let (restore, copy) =
-            (timed(ctl(&new).args(["backup", "restore"]))?.0, self.rclone(":s3:backups/rclone", "copy")?);
+        let restore = timed(ctl(&new).args(["backup", "restore"]))?.0;
+        let copy = self.restic(&["restore", "latest", "--target", "copy"])?;
         let memory_of_restore = new.resident()?;
         for file in &self.content.files {
             download(&gateway, &format!("/ipfs/{root}{file}"), &self.content.path_of(file), DOWNLOAD_MAX)?;
         }
         Ok([
             ("backup", compared(backup, upload)),
-            ("backup without changes", format!("{unchanged:.2} s. {}", report.lines().last().unwrap_or_default())),
+            ("backup without changes", format!("{unchanged:.2} s, restic {upload_unchanged:.2} s")),
             ("memory of the backups", memory),
             ("restore", compared(restore, copy)),
             ("memory of the restore", memory_of_restore),
@@ -81,6 +84,7 @@ impl Work<'_> {
             ("CLUSTER_BACKUP_LOCATION", "s3://backups/ours"),
             ("CLUSTER_BACKUP_ENDPOINT", self.endpoint.clone().leak()),
             ("CLUSTER_BACKUP_REGION", "garage"),
+            ("CLUSTER_BACKUP_KEYFILE", self.folder.join("key").display().to_string().leak()),
             ("AWS_ACCESS_KEY_ID", KEY_ID),
             ("AWS_SECRET_ACCESS_KEY", SECRET),
             ("AWS_SESSION_TOKEN", ""),
@@ -90,19 +94,15 @@ impl Work<'_> {
         Ok((peer, gateway))
     }
 
-    /// The seconds of a copy with rclone's default settings.
-    fn rclone(&self, from: &str, to: &str) -> Result<f64> {
-        let mut command = tool("rclone", self.folder);
-        command.args([
-            "copy",
-            from,
-            to,
-            "--quiet",
-            "--s3-provider=Other",
-            "--s3-region=garage",
-            "--s3-no-check-bucket",
+    /// The seconds of a command of restic, with its default settings.
+    fn restic(&self, args: &[&str]) -> Result<f64> {
+        let mut command = tool("restic", self.folder);
+        command.args(["--quiet", "--repo", &format!("s3:{}/backups/restic", self.endpoint)]).args(args).envs([
+            ("RESTIC_PASSWORD", "bench"),
+            ("AWS_DEFAULT_REGION", "garage"),
+            ("AWS_ACCESS_KEY_ID", KEY_ID),
+            ("AWS_SECRET_ACCESS_KEY", SECRET),
         ]);
-        command.args(["--s3-endpoint", &self.endpoint, "--s3-access-key-id", KEY_ID, "--s3-secret-access-key", SECRET]);
         Ok(timed(&mut command)?.0)
     }
 }
