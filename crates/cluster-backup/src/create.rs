@@ -6,12 +6,12 @@ use crate::error::{Error, Result};
 use crate::history::{self, History, Kind, Memory};
 use crate::job::Job;
 use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, NODES, NODES_INCOMPLETE, PINS, RECORDS, Stored, VERSIONS};
-use crate::nodes::{self, Gathered};
+use crate::nodes::{self, Gathered, SavedFiles};
 use crate::packer::{BATCH_MAX, Packer, packing};
-use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
 use crate::walk::{Walk, lacks_both, replaced_by};
+use crate::{partial, retired};
 use cluster_types::backup::{Backup, BackupOptions, BackupReport};
 use cluster_types::{Cid, PeerId, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
@@ -38,8 +38,10 @@ struct Spool(RefCell<BufWriter<File>>);
 
 struct Creation<'a, S> {
     job: &'a Job,
+    id: &'a str,
     source: &'a S,
     catalog: Catalog,
+    records: Spool,
     whole: Spool,
     incomplete: Spool,
     versions: Spool,
@@ -78,8 +80,10 @@ pub(crate) async fn run(
     let catalog = Catalog::load(job, Purpose::Backup).await?;
     let this = Creation {
         job,
+        id: &id,
         source,
         catalog,
+        records,
         whole: Spool::new(job)?,
         incomplete: Spool::new(job)?,
         versions: Spool::new(job)?,
@@ -98,7 +102,7 @@ pub(crate) async fn run(
     let mut files = BTreeMap::new();
     // The users come first, because the pins of an interrupted backup can be restored.
     for (kind, lines) in [
-        (RECORDS, records),
+        (RECORDS, this.records),
         (PINS, this.whole),
         (INCOMPLETE, this.incomplete),
         (VERSIONS, this.versions),
@@ -203,11 +207,11 @@ impl<S: Source> Creation<'_, S> {
                 self.job
                     .note(format!("{} is saved without all of its content, which has never arrived", pin.cid))
                     .await;
-                self.incomplete.add(&entry)?;
+                self.add_incomplete(&pin, &entry).await?;
             }
             Some(lack) if self.source.is_pinned(pin.cid).await? => {
                 self.job.pin_failed(&pin, lost_version.unwrap_or(lack)).await;
-                self.incomplete.add(&entry)?;
+                self.add_incomplete(&pin, &entry).await?;
             }
             Some(_) => {
                 self.job.note(format!("{} is left out: it was unpinned, and its content is gone", pin.cid)).await;
@@ -217,19 +221,31 @@ impl<S: Source> Creation<'_, S> {
         Ok(())
     }
 
+    async fn add_incomplete(&self, pin: &Pin, entry: &StateEntry) -> Result<()> {
+        for pin in replaced_by(pin).iter().chain([pin]) {
+            self.record_partial(pin).await?;
+        }
+        Ok(self.incomplete.add(entry)?)
+    }
+
+    async fn record_partial(&self, pin: &Pin) -> Result<()> {
+        let record = partial::record(self.job, &self.catalog, pin).await?;
+        Ok(record.iter().try_for_each(|entry| self.records.add(entry))?)
+    }
+
     async fn save_nodes(&self, packer: &Packer<'_>, gathered: &Gathered) -> Result<()> {
-        gathered.merged_entry().iter().try_for_each(|entry| self.nodes.add(entry))?;
+        gathered.records().try_for_each(|entry| self.add_of_node(entry, true))?;
         for (peer, node) in &gathered.nodes {
-            node.records(*peer, self.job.bucket.key.as_ref()).try_for_each(|entry| self.nodes.add(&entry))?;
-            for root in &node.files {
-                let is_current = gathered.current.get(peer) == Some(root);
-                if self.save_files(packer, *peer, *root, is_current).await? || !is_current {
-                    continue;
-                }
-                for replaced in gathered.replaced.get(peer).into_iter().flatten() {
-                    let pin = nodes::files_pin(*peer, *replaced);
-                    let lack = self.save_content(packer, &pin).await?;
-                    if lack.is_some() { &self.nodes_incomplete } else { &self.nodes }.add(&StateEntry::Pin(pin))?;
+            if let Some(text) = &node.failure {
+                self.add_of_node(nodes::failure_entry(*peer, text), !gathered.failed.contains(peer))?;
+            }
+            let mut exports = gathered.exports.get(peer);
+            let mut replaced = None;
+            for files in &node.files {
+                let current = exports.take();
+                let is_replaced = replaced.is_some_and(|ids: &Vec<_>| ids.contains(&files.export));
+                if !is_replaced && self.save_files(packer, *peer, files.clone(), current.is_some()).await? {
+                    replaced = replaced.or(current);
                 }
             }
         }
@@ -237,32 +253,40 @@ impl<S: Source> Creation<'_, S> {
     }
 
     /// Returns whether it is whole. A current file system can change meanwhile, and its old blocks can then be collected.
-    async fn save_files(&self, packer: &Packer<'_>, peer: PeerId, root: Cid, is_current: bool) -> Result<bool> {
-        let mut pin = nodes::files_pin(peer, root);
-        let mut lack = self.save_content(packer, &pin).await?;
+    async fn save_files(
+        &self,
+        packer: &Packer<'_>,
+        peer: PeerId,
+        mut files: SavedFiles,
+        is_current: bool,
+    ) -> Result<bool> {
+        let mut lack = self.save_content(packer, &nodes::files_pin(peer, &files)).await?;
         for _ in 1..READINGS_MAX {
             if lack.is_none() || !is_current {
                 break;
             }
             let state = self.source.node_state(peer, "").await.unwrap_or_default();
-            let Some(root) = state.files.filter(|root| *root != pin.cid && state.earlier_files.contains(&pin.cid))
-            else {
-                break;
-            };
-            pin.cid = root;
-            lack = self.save_content(packer, &pin).await?;
+            let is_successor = |new: &SavedFiles| new.root != files.root && state.exports.contains(&files.export);
+            let Some(new) = SavedFiles::of(&state).filter(is_successor) else { break };
+            files = new;
+            lack = self.save_content(packer, &nodes::files_pin(peer, &files)).await?;
         }
-        let Some(lack) = lack else {
-            self.nodes.add(&StateEntry::Pin(pin))?;
-            return Ok(true);
-        };
-        let advice = match is_current {
-            true => "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`".into(),
-            false => format!("restore what is left, and run `backup create --forget-node {peer}`"),
-        };
-        self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
-        self.nodes_incomplete.add(&StateEntry::Pin(pin))?;
-        Ok(false)
+        let pin = nodes::files_pin(peer, &files);
+        if let Some(lack) = &lack {
+            let advice = match is_current {
+                true => "at that peer, fetch it with `ipfs refs -r`, or remove its entry with `ipfs files rm`".into(),
+                false => format!("restore what is left, and run `backup create --forget-node {peer}`"),
+            };
+            self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
+            self.record_partial(&pin).await?;
+        }
+        self.add_of_node(StateEntry::Pin(pin), lack.is_none())?;
+        Ok(lack.is_none())
+    }
+
+    fn add_of_node(&self, entry: StateEntry, is_whole: bool) -> io::Result<()> {
+        let list = if is_whole { &self.nodes } else { &self.nodes_incomplete };
+        nodes::tagged(self.job.bucket.key.as_ref(), self.id, entry).try_for_each(|entry| list.add(&entry))
     }
 
     /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.

@@ -58,7 +58,7 @@ pub fn check(input: &[u8]) {
     let _any = (
         Manifest::parse(input, "", None),
         Key::parse(&text).is_some(),
-        nodes::parse(manifest::parse_line(input), Some(&KEY)).len(),
+        manifest::parse_line(input).map(|entry| nodes::Lists::default().add(entry)),
         pack::job_of(&text),
         profile::section(&text, "default"),
     );

@@ -17,7 +17,7 @@ use crate::bucket::Bucket;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Flaw, STARTED, Stored, time_of};
 use cluster_types::account::{RecordEdits, Records};
-use cluster_types::backup::{Backup, Restorable};
+use cluster_types::backup::{Backup, BackupState, Restorable};
 use cluster_types::{GoDuration, PeerId, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,9 @@ pub(crate) struct Made {
     sequence: u64,
     /// `None` while it is unfinished.
     pub(crate) pins_incomplete: Option<u64>,
+    /// It can also be incomplete because it lacks the keys or the files of a member.
+    #[serde(default)]
+    is_incomplete: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +108,13 @@ pub(crate) struct Survey {
     next_sequence: u64,
 }
 
+impl Made {
+    fn finished(backup: &Backup, sequence: u64) -> Self {
+        let is_incomplete = backup.state == BackupState::Incomplete;
+        Self { sequence, pins_incomplete: Some(backup.pins_incomplete), is_incomplete }
+    }
+}
+
 impl Kind {
     pub(crate) const ALL: [Self; 4] = [Self::Backup, Self::Prune, Self::Check, Self::Nodes];
 
@@ -134,7 +144,8 @@ impl Remembered {
 
     /// When the last complete backup began.
     pub(crate) fn last_complete(&self, place: &str) -> Option<Timestamp> {
-        self.made(place).into_iter().rfind(|(_, made)| made.pins_incomplete == Some(0)).and_then(|(id, _)| time_of(id))
+        let is_complete = |made: &Made| made.pins_incomplete == Some(0) && !made.is_incomplete;
+        self.made(place).into_iter().rfind(|(_, made)| is_complete(made)).and_then(|(id, _)| time_of(id))
     }
 
     /// All plans, by their places.
@@ -218,7 +229,7 @@ impl<M: Memory> History<M> {
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
     /// first one at a place, so that their loss is noticed too.
     pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
-        let made = Made { sequence: survey.next_sequence, pins_incomplete: None };
+        let made = Made { sequence: survey.next_sequence, pins_incomplete: None, is_incomplete: false };
         if takes_over {
             self.forget(survey.vanished.iter().map(|(id, _)| id.as_str())).await?;
         }
@@ -226,9 +237,7 @@ impl<M: Memory> History<M> {
         let remembered = self.read().await?;
         if takes_over || remembered.last_finished(&self.place).is_none() {
             for backup in survey.backups.iter().rev().take(MADE_MAX) {
-                let found = backup
-                    .intact_manifest()
-                    .map(|it| Made { sequence: it.sequence, pins_incomplete: Some(it.pins_incomplete) });
+                let found = backup.intact_manifest().map(|it| Made::finished(&backup.summary(), it.sequence));
                 edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(made))));
             }
         }
@@ -240,7 +249,7 @@ impl<M: Memory> History<M> {
 
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
     pub(crate) async fn finish(&self, backup: &Backup, sequence: u64) -> Result<()> {
-        let made = Made { sequence, pins_incomplete: Some(backup.pins_incomplete) };
+        let made = Made::finished(backup, sequence);
         let remembered = self.read().await?;
         let all = remembered.made(&self.place);
         let is_over = |(at, (_, made)): &(usize, &(&str, Made))| {

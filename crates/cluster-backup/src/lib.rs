@@ -27,6 +27,7 @@ mod memory;
 mod nodes;
 mod pack;
 mod packer;
+mod partial;
 mod prune;
 mod restore;
 mod retention;

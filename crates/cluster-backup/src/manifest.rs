@@ -25,7 +25,7 @@ pub(crate) const PINS: &str = "pins-";
 pub(crate) const INCOMPLETE: &str = "pins-incomplete-";
 pub(crate) const VERSIONS: &str = "versions-";
 pub(crate) const RECORDS: &str = "records-";
-/// The same for what [`nodes`](crate::nodes) have: keys and whole file systems, and the other file systems.
+/// The same for what [`nodes`](crate::nodes) have: keys and whole file systems, and what the backup lacks of them.
 pub(crate) const NODES: &str = "nodes-";
 pub(crate) const NODES_INCOMPLETE: &str = "nodes-incomplete-";
 
@@ -142,7 +142,7 @@ impl Stored {
         let has_size =
             |file: &str| self.objects.get(file).map(|it| it.size) == manifest.files.get(file).map(|it| it.bytes);
         let state = match self.lists().all(has_size) {
-            true if manifest.pins_incomplete == 0 => BackupState::Complete,
+            true if manifest.pins_incomplete == 0 && self.files(NODES_INCOMPLETE).is_empty() => BackupState::Complete,
             true => BackupState::Incomplete,
             false => BackupState::Damaged,
         };
@@ -184,7 +184,12 @@ impl Stored {
         Ok(entries)
     }
 
-    async fn read_lines(&self, bucket: &Bucket, file: &str) -> Result<(Vec<StateEntry>, Option<&'static str>)> {
+    /// The valid lines of a file, and what is wrong with it.
+    pub(crate) async fn read_lines(
+        &self,
+        bucket: &Bucket,
+        file: &str,
+    ) -> Result<(Vec<StateEntry>, Option<&'static str>)> {
         let name = path(&self.id, file);
         let stored = bucket.get(&name).await?.ok_or_else(|| Error::damaged(&name, "is missing"))?;
         let differs = self.intact_manifest().is_some_and(|it| it.files.get(file) != Some(&Checksum::of(&stored)));

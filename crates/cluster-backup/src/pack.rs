@@ -2,7 +2,7 @@
 
 use crate::bucket::{Bucket, Listed};
 use crate::error::Result;
-use crate::index::Entry;
+use crate::index::{self, Entry};
 use crate::manifest::time_of;
 use bytes::Bytes;
 use cluster_types::Cid;
@@ -54,6 +54,14 @@ pub(crate) fn job_of(name: &str) -> Option<&str> {
 pub(crate) async fn list(bucket: &Bucket, folder: &str, suffix: &str) -> Result<BTreeMap<String, Listed>> {
     let ours = |file: &str| file.strip_suffix(suffix).filter(|name| job_of(name).is_some()).map(str::to_owned);
     Ok(bucket.list(folder).await?.into_iter().filter_map(|(file, listed)| Some((ours(&file)?, listed))).collect())
+}
+
+/// The packs, and the names of those that have only an index. That is written after its pack, and removed before it.
+pub(crate) async fn list_with_missing(bucket: &Bucket) -> Result<(BTreeMap<String, Listed>, Vec<String>)> {
+    let indexes = list(bucket, index::FOLDER, index::SUFFIX).await?;
+    let packs = list(bucket, FOLDER, SUFFIX).await?;
+    let missing = indexes.into_keys().filter(|name| !packs.contains_key(name)).collect();
+    Ok((packs, missing))
 }
 
 /// Hashes the blocks of a pack. Returns those before the first damage, and what that damage is.

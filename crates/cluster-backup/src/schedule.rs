@@ -3,7 +3,7 @@
 
 use crate::component::{BackupComponent, Task};
 use crate::config::{BackupConfig, SETTING};
-use crate::history::{History, Plan};
+use crate::history::{History, Plan, Remembered};
 use crate::memory::PeerMemory;
 use crate::status;
 use async_trait::async_trait;
@@ -108,7 +108,8 @@ impl Worker for Schedule {
         }
         let config = this.config.get();
         let history = this.history(&config);
-        update_metrics(this, &history).await?;
+        let remembered = history.read().await?;
+        update_metrics(this, &remembered, &history.place);
         let is_due = async || {
             Ok::<_, ClusterError>(status::is_due(
                 &history.read().await?,
@@ -117,7 +118,7 @@ impl Worker for Schedule {
                 config.interval.get(),
             ))
         };
-        if !update_plans(this, &config, &history).await? {
+        if !update_plans(this, &config, &history, &remembered).await? {
             return Ok(Step::Skipped);
         }
         if let Err(error) = self.look_for_lost(&config, &history).await {
@@ -139,12 +140,10 @@ impl Worker for Schedule {
     }
 }
 
-async fn update_metrics(this: &BackupComponent, history: &History<PeerMemory>) -> Result<(), ClusterError> {
-    let remembered = history.read().await?;
-    let checked = remembered.checked(&history.place).and_then(|checked| checked.completed_at);
-    this.parts.metrics.last_backup.set(remembered.last_complete(&history.place).map_or(0, |at| at.unix_secs()));
+fn update_metrics(this: &BackupComponent, remembered: &Remembered, place: &str) {
+    let checked = remembered.checked(place).and_then(|checked| checked.completed_at);
+    this.parts.metrics.last_backup.set(remembered.last_complete(place).map_or(0, |at| at.unix_secs()));
     this.parts.metrics.last_backup_check.set(checked.map_or(0, |at| at.unix_secs()));
-    Ok(())
 }
 
 /// Makes the plans follow the configuration. Returns whether the schedule has work. A new cluster without pins, keys and files has none: it may be
@@ -153,8 +152,8 @@ async fn update_plans(
     this: &BackupComponent,
     config: &BackupConfig,
     history: &History<PeerMemory>,
+    remembered: &Remembered,
 ) -> Result<bool, ClusterError> {
-    let remembered = history.read().await?;
     let is_scheduled = config.interval.0 > 0;
     let is_setting = this.parts.settings.is_set(SETTING);
     for (place, plan) in remembered.plans() {

@@ -11,7 +11,7 @@ use crate::job::Job;
 use crate::manifest::{self, MANIFEST, Stored};
 use crate::table::Table;
 use crate::walk::Walk;
-use crate::{pack, retired};
+use crate::{pack, partial, retired};
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Pin, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -87,9 +87,8 @@ async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Resu
 
 /// Returns the packs, and reports those that are missing.
 pub(crate) async fn list_packs(job: &Job) -> Result<BTreeMap<String, Listed>> {
-    let indexes = pack::list(&job.bucket, index::FOLDER, index::SUFFIX).await?;
-    let packs = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
-    for name in indexes.keys().filter(|name| !packs.contains_key(*name)) {
+    let (packs, missing) = pack::list_with_missing(&job.bucket).await?;
+    for name in &missing {
         // A prune may have removed both meanwhile.
         if catalog::read_index(job, name).await?.is_some() {
             job.object_damaged(pack::path(name), "is missing").await;
@@ -166,6 +165,10 @@ async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut
                 is_intact = false;
             }
         }
+    }
+    for (pin, loss) in job.unless_damaged(partial::losses(job, catalog, backup).await).await?.unwrap_or_default() {
+        job.pin_failed(&pin, format!("in backup {}: {loss}", backup.id)).await;
+        is_intact = false;
     }
     Ok(is_intact)
 }

@@ -93,8 +93,9 @@ pub trait Keys: Send + Sync + 'static {
 pub struct NodeExport {
     /// The root of the mutable file system, if that was ever changed.
     pub files: Option<Cid>,
-    /// The latest roots that were exported before. The current one has come from these, and from no root that the node has lost.
-    pub earlier_files: Vec<Cid>,
+    /// The IDs of this export and of earlier ones, the latest first. The current root has come from theirs. The node forgets the ID
+    /// of an export together with the changes that led to it.
+    pub exports: Vec<String>,
     /// The node's own key is among them only if it has published with that.
     pub keys: Vec<ExportedKey>,
     /// Why other keys cannot be read.

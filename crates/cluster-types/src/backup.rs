@@ -85,7 +85,7 @@ pub struct Backup {
 pub enum BackupState {
     /// It has all content of all its pins.
     Complete,
-    /// No peer had all content of some pins.
+    /// No peer had all content of some pins, or a peer could not give its keys or its mutable file system.
     Incomplete,
     /// It is running, or was interrupted. It cannot be restored.
     #[default]
@@ -198,8 +198,8 @@ pub enum BackupOffer {
 pub struct NodeState {
     /// The root of its mutable file system.
     pub files: Option<Cid>,
-    /// The roots that it has given to earlier backups. The current one replaces only these.
-    pub earlier_files: Vec<Cid>,
+    /// The IDs of this answer and of earlier ones, the latest first. The current root replaces only those that came with these.
+    pub exports: Vec<String>,
     /// The keys of its names, encrypted with the peer's own key for backups, in hexadecimal. `None`: they are not sent.
     pub keys: Option<String>,
     /// The number of these keys, also if they are not sent.

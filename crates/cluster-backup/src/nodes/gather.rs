@@ -3,28 +3,26 @@
 //! Each backup names the lists of others that it has *merged*. A list that was unreadable or absent is merged when it is back, and
 //! no automatic prune removes it before that.
 
-use super::{Nodes, SavedNode, json, parse, unseal};
+use super::lists::{Lists, keys_entry, merged_entry};
+use super::{Nodes, SavedFiles, SavedNode, unseal};
 use crate::encryption::Key;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::job::Job;
 use crate::manifest::{self, NODES, Stored};
 use crate::source::Source;
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_types::backup::NodeState;
-use cluster_types::{Cid, PeerId, StateEntry};
+use cluster_types::{PeerId, StateEntry};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The key of the record with the paths of the merged lists.
-const MERGED: &str = "merged";
 
 #[derive(Default)]
 pub(crate) struct Gathered {
     pub(crate) nodes: Nodes,
-    /// The roots that the members have now.
-    pub(crate) current: BTreeMap<PeerId, Cid>,
-    /// The roots from which these have come. They are needed only if the current one lacks content.
-    pub(crate) replaced: BTreeMap<PeerId, Vec<Cid>>,
+    /// The IDs of the exports of each member whose first file system is its current one. If that is whole, it replaces those with these IDs.
+    pub(crate) exports: BTreeMap<PeerId, Vec<String>>,
+    /// The members that have answered, and could not give everything.
+    pub(crate) failed: BTreeSet<PeerId>,
     /// What the backup should have, and lacks.
     pub(crate) failure: Option<String>,
     merged: BTreeSet<String>,
@@ -40,6 +38,10 @@ pub(crate) async fn gather(
 ) -> Result<Gathered> {
     let mut all = Gathered::default();
     let mut earlier = all.merge(job, backups).await?;
+    if let Some(peer) = forgotten.take_if(|peer| !earlier.contains_key(peer)) {
+        let problem = "is not forgotten: the last backup has neither keys nor files of it (check the ID)";
+        job.object_damaged(format!("the peer {peer}"), problem).await;
+    }
     let key_name = job.bucket.key.as_ref().map(Key::name).unwrap_or_default();
     let ask = async |peer| (peer, source.node_state(peer, &key_name).await);
     for (peer, answer) in join_all(source.members().await?.into_iter().map(ask)).await {
@@ -53,10 +55,7 @@ pub(crate) async fn gather(
         }
         match answer {
             Ok(state) => {
-                let saved = earlier.entry(peer).or_default();
-                saved.failure = None;
-                let replaced = saved.files.extract_if(.., |root| state.earlier_files.contains(root));
-                all.replaced.insert(peer, replaced.collect());
+                earlier.entry(peer).or_default().failure = None;
                 all.add(job, peer, state).await;
             }
             // Peers of the reference and of earlier versions do not have the call.
@@ -71,9 +70,13 @@ pub(crate) async fn gather(
     earlier.retain(|peer, _| Some(*peer) != forgotten);
     for (peer, saved) in earlier {
         let node = all.nodes.entry(peer).or_default();
-        let given = node.files.len() + node.keys.len();
+        let exports = all.exports.get(&peer).map_or(&[][..], Vec::as_slice);
+        let staying = |node: &SavedNode| {
+            node.keys.len() + node.files.iter().filter(|files| !exports.contains(&files.export)).count()
+        };
+        let given = staying(node);
         node.add_earlier(saved);
-        if node.files.len() + node.keys.len() > given {
+        if staying(node) > given {
             job.note(format!(
                 "keys or files of the peer {peer} are kept from earlier backups (`backup restore --node {peer}` gives them to a \
                  peer, and `backup create --forget-node {peer}` gives them up)"
@@ -87,67 +90,58 @@ pub(crate) async fn gather(
 /// The backups that can have keys or files that no later one has.
 pub(crate) async fn unmerged<'a>(job: &Job, backups: &'a [Stored]) -> Result<Vec<&'a Stored>> {
     let merged = merged_in_latest(job, backups).await?;
-    let is_unmerged =
-        |backup: &&Stored| backup.files(NODES).iter().any(|file| !merged.contains(&manifest::path(&backup.id, file)));
-    Ok(backups.iter().filter(is_unmerged).collect())
+    Ok(backups.iter().filter(|backup| paths(backup).any(|path| !merged.contains(&path))).collect())
+}
+
+fn paths(backup: &Stored) -> impl Iterator<Item = String> {
+    backup.files(NODES).into_iter().map(|file| manifest::path(&backup.id, file))
 }
 
 /// The lists that the latest backup with whole ones has merged.
 async fn merged_in_latest(job: &Job, backups: &[Stored]) -> Result<BTreeSet<String>> {
-    'backups: for backup in backups.iter().rev().filter(|backup| backup.intact_manifest().is_some()) {
-        let mut merged = BTreeSet::new();
-        for file in backup.files(NODES) {
-            let entries = match backup.read(&job.bucket, file).await {
-                Err(Error::Damaged { .. } | Error::Unreadable { .. }) => continue 'backups,
-                read => read?,
-            };
-            for entry in entries {
-                if let StateEntry::Record(key, value) = entry
-                    && key == MERGED
-                {
-                    merged = serde_json::from_slice(&value).unwrap_or_default();
-                }
-            }
+    for backup in backups.iter().rev().filter(|backup| backup.intact_manifest().is_some()) {
+        let lists = Lists::read(job, backup).await?;
+        if lists.damage.is_empty() {
+            return Ok(lists.merged);
         }
-        return Ok(merged);
     }
     Ok(BTreeSet::new())
 }
 
 impl Gathered {
-    pub(crate) fn merged_entry(&self) -> Option<StateEntry> {
-        (!self.merged.is_empty()).then(|| StateEntry::Record(MERGED.into(), json(&self.merged)))
+    /// The lines about the merged lists and the keys.
+    pub(crate) fn records(&self) -> impl Iterator<Item = StateEntry> {
+        let keys = self.nodes.iter().filter(|(_, node)| !node.keys.is_empty());
+        let merged = (!self.merged.is_empty()).then(|| merged_entry(&self.merged));
+        merged.into_iter().chain(keys.map(|(peer, node)| keys_entry(*peer, &node.keys)))
     }
 
     /// Returns the nodes in the lists that were not merged before. Usually these are only the lists of the latest backup.
     async fn merge(&mut self, job: &Job, backups: &[Stored]) -> Result<Nodes> {
-        let before = merged_in_latest(job, backups).await?;
-        let mut entries = Vec::new();
-        for backup in backups.iter().rev() {
-            for file in backup.files(NODES) {
-                let path = manifest::path(&backup.id, file);
-                let read = if before.contains(&path) { Ok(Vec::new()) } else { backup.read(&job.bucket, file).await };
-                if let Err(Error::Damaged { name, problem } | Error::Unreadable { name, problem }) = read {
-                    let advice = "put it back, or delete the folder of its backup and run `backup create --take-over`";
-                    self.failure = Some(format!("the last backup can lack keys or files: {name} {problem} ({advice})"));
-                    entries.extend(backup.salvage(job, file).await?);
-                } else {
-                    entries.extend(read?);
-                    self.merged.insert(path);
-                }
+        let mut nodes = Nodes::new();
+        self.merged = backups.iter().flat_map(paths).collect();
+        for backup in unmerged(job, backups).await?.into_iter().rev() {
+            let lists = Lists::read(job, backup).await?;
+            lists.report_damage(job).await;
+            for (name, problem) in lists.damage {
+                let advice = "put it back, or delete the folder of its backup and run `backup create --take-over`";
+                self.failure = Some(format!("the last backup can lack keys or files: {name} {problem} ({advice})"));
+                self.merged.remove(&name);
+            }
+            for (peer, node) in lists.nodes {
+                nodes.entry(peer).or_default().add_earlier(node);
             }
         }
-        Ok(parse(entries, job.bucket.key.as_ref()))
+        Ok(nodes)
     }
 
     async fn add(&mut self, job: &Job, peer: PeerId, state: NodeState) {
-        self.current.extend(state.files.map(|root| (peer, root)));
+        let files = SavedFiles::of(&state);
+        self.exports.extend(files.is_some().then_some((peer, state.exports)));
         let keys = state.keys.map_or(Some(Vec::new()), |sealed| unseal(job.bucket.key.as_ref(), &sealed));
         let error = state.error.or_else(|| keys.is_none().then(|| "its answer is invalid".into()));
-        self.nodes.insert(
-            peer,
-            SavedNode { files: Vec::from_iter(state.files), keys: keys.unwrap_or_default(), failure: None },
-        );
+        self.nodes
+            .insert(peer, SavedNode { files: Vec::from_iter(files), keys: keys.unwrap_or_default(), failure: None });
         if let Some(error) = error {
             self.fail(job, peer, "keys", error).await;
         } else if job.bucket.key.is_none() && state.key_count > 0 {
@@ -159,6 +153,7 @@ impl Gathered {
 
     async fn fail(&mut self, job: &Job, peer: PeerId, what: &str, error: String) {
         let what = format!("{what} of the peer {peer}");
+        self.failed.insert(peer);
         self.nodes.entry(peer).or_default().failure = Some(error.clone());
         self.failure = Some(format!("the last backup could not save {what}: {error}"));
         job.object_damaged(what, format!("cannot be saved: {error}")).await;

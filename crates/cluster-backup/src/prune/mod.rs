@@ -11,9 +11,9 @@ use crate::manifest::{self, Flaw, INCOMPLETE, STARTED, Stored};
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
 use crate::walk::{Walk, replaced_by};
-use crate::{index, nodes, pack};
+use crate::{nodes, pack, partial};
 use cluster_types::backup::{BackupReport, BackupState};
-use cluster_types::{StateEntry, Timestamp};
+use cluster_types::{Pin, StateEntry, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -125,6 +125,13 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     let mut whole = Table::new(&job.scratch)?;
     let (missing, missing_packs) = blocks_of_missing_packs(job).await?;
     for backup in backups {
+        let damaged = |pin: &Pin, lack| {
+            let problem = format!("lacks content of {}, so nothing was pruned: {lack}", pin.cid);
+            Err(Error::damaged(format!("the backup {}", backup.id), problem))
+        };
+        if let Some((pin, loss)) = partial::losses(job, catalog, backup).await?.pop() {
+            return damaged(&pin, loss);
+        }
         // If its manifest is damaged, its lists still say what can be restored.
         for file in backup.lists().filter(|file| manifest::has_roots(file)) {
             let pins = backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin);
@@ -160,10 +167,7 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                             pin.cid
                         )));
                     }
-                    Some(lack) => {
-                        let problem = format!("lacks content of {}, so nothing was pruned: {lack}", pin.cid);
-                        return Err(Error::damaged(format!("the backup {}", backup.id), problem));
-                    }
+                    Some(lack) => return damaged(&pin, lack),
                 }
             }
         }
@@ -171,16 +175,15 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     Ok(needed)
 }
 
-/// The blocks that an index lists whose pack is missing, and those packs. A pin that has always lacked content can need them too.
+/// The blocks that an index lists whose pack is missing, and those packs. A backup that was made meanwhile lacks them, and will need what is
+/// below them when they are back.
 async fn blocks_of_missing_packs(job: &Job) -> Result<(Table, Vec<String>)> {
-    let mut indexes = pack::list(&job.bucket, index::FOLDER, index::SUFFIX).await?;
-    let packs = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
-    indexes.retain(|name, _| !packs.contains_key(name));
+    let missing = pack::list_with_missing(&job.bucket).await?.1;
     let mut blocks = Table::new(&job.scratch)?;
-    for name in indexes.keys() {
+    for name in &missing {
         for entry in catalog::read_index(job, name).await?.unwrap_or_default() {
             blocks.insert(&catalog::key(&entry.cid), Default::default())?;
         }
     }
-    Ok((blocks, indexes.into_keys().collect()))
+    Ok((blocks, missing))
 }

@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::history::{History, Memory, Survey};
 use crate::job::Job;
 use crate::manifest::{self, MANIFEST, PINS, Stored, VERSIONS};
-use crate::verify;
+use crate::{partial, verify};
 use cluster_component::component::Adder;
 use cluster_component::rpc::Rpc;
 use cluster_types::backup::{BackupOptions, BackupReport, RestoreOrder};
@@ -96,22 +96,24 @@ async fn restore_pins(
     let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, versions, is_dry_run: order.is_dry_run };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
+    let mut reduced = BTreeSet::new();
+    if files.iter().any(|file| backup.has_only_awaited(file)) {
+        // Otherwise lost blocks would pass for ones that never arrived.
+        verify::list_packs(job).await?;
+        let losses = job.unless_damaged(partial::losses(job, &catalog, backup).await).await?;
+        reduced.extend(losses.into_iter().flatten().map(|(pin, _)| pin.cid));
+    }
     for file in files {
         let entries = backup.salvage(job, file).await?;
         let chosen = entries.into_iter().filter_map(|entry| matching(entry, order)).inspect(|requests| {
             unmatched.retain(|cid| requests.cid() != Some(*cid));
             has_match = true;
         });
-        let is_awaited = backup.has_only_awaited(file);
-        if is_awaited {
-            // Otherwise the blocks of a missing pack would pass for ones that never arrived.
-            verify::list_packs(job).await?;
-        }
+        let is_awaited =
+            |saved: &Requests| backup.has_only_awaited(file) && saved.cid().is_some_and(|cid| !reduced.contains(&cid));
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
-        current
-            .map(Ok)
-            .try_for_each_concurrent(PINS_AT_ONCE, |requests| restorer.restore(requests, is_awaited))
-            .await?;
+        let marked = current.map(|saved| Ok((is_awaited(&saved), saved)));
+        marked.try_for_each_concurrent(PINS_AT_ONCE, |(is_awaited, saved)| restorer.restore(saved, is_awaited)).await?;
     }
     if is_search(order) && !has_match {
         return Err(no_match(backup));

@@ -7,14 +7,13 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{NODES, Stored};
-use crate::nodes::{self, SavedKey};
+use crate::manifest::Stored;
+use crate::nodes::{self, Lists, SavedKey};
 use cluster_component::component::Adder;
 use cluster_component::ipfs_node::IpfsNode;
 use cluster_component::rpc::Rpc;
 use cluster_types::backup::RestoreOrder;
 use cluster_types::{PeerId, Pin};
-use std::collections::BTreeSet;
 
 pub(crate) async fn run(
     job: &Job,
@@ -25,22 +24,15 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let survey = history.survey(&job.bucket).await?;
     let (backup, later) = super::choose(&survey.backups, order)?;
-    let key = job.bucket.key.as_ref();
-    let mut is_damaged = false;
-    let mut others = BTreeSet::new();
-    for file in backup.files(NODES) {
-        // Damage is reported below.
-        let ids = backup.read(&job.bucket, file).await.map(|entries| nodes::parse(entries, key).into_keys());
-        is_damaged |= ids.is_err();
-        others.extend(ids.into_iter().flatten());
-    }
-    if !is_damaged && !others.contains(&peer) {
-        return Err(no_such_node(backup, peer, &others));
+    let mut lists = Lists::read(job, backup).await?;
+    let saved = lists.nodes.remove(&peer);
+    if saved.is_none() && lists.damage.is_empty() {
+        return Err(no_such_node(backup, peer, &lists));
     }
     job.accept();
     super::report_choice(job, &survey, (backup, later), order).await?;
-    let saved = nodes::parse(nodes::salvage(job, backup).await?, key).remove(&peer);
-    let saved = saved.ok_or_else(|| no_such_node(backup, peer, &others))?;
+    lists.report_damage(job).await;
+    let saved = saved.ok_or_else(|| no_such_node(backup, peer, &lists))?;
     super::records::note_if_open(job, rpc, backup).await?;
     if let Some(error) = &saved.failure {
         job.object_damaged(
@@ -48,15 +40,16 @@ pub(crate) async fn run(
             format!("could not give all its keys and files to the backup: {error}"),
         )
         .await;
-    } else if key.is_none() {
+    } else if job.bucket.key.is_none() {
         job.note("a backup that is not encrypted has no keys of names").await;
     }
     for key in &saved.keys {
         restore_key(job, node, key, order.is_dry_run).await;
     }
-    for root in saved.files {
-        let pin = nodes::files_pin(peer, root);
-        if let Some(error) = restore_files(job, (node, adder), history.me, &pin, order.is_dry_run).await? {
+    let catalog = Catalog::load(job, Purpose::Restore).await?;
+    for files in &saved.files {
+        let pin = nodes::files_pin(peer, files);
+        if let Some(error) = restore_files((job, &catalog), (node, adder), history.me, &pin, order.is_dry_run).await? {
             job.pin_failed(&pin, error).await;
         }
     }
@@ -65,16 +58,17 @@ pub(crate) async fn run(
 
 /// Says what a restore of everything leaves in the backup.
 pub(super) async fn announce(job: &Job, backup: &Stored) -> Result<()> {
-    let saved = nodes::parse(nodes::salvage(job, backup).await?, job.bucket.key.as_ref());
-    for peer in saved.keys() {
+    let lists = Lists::read(job, backup).await?;
+    lists.report_damage(job).await;
+    for peer in lists.nodes.keys() {
         let advice = format!("run `backup restore --node {peer}` at the peer that should have them");
         job.note(format!("the keys and files of the peer {peer} are not restored ({advice})")).await;
     }
     Ok(())
 }
 
-fn no_such_node(backup: &Stored, peer: PeerId, others: &BTreeSet<PeerId>) -> Error {
-    let peers = Vec::from_iter(others.iter().map(PeerId::to_string)).join(", ");
+fn no_such_node(backup: &Stored, peer: PeerId, lists: &Lists) -> Error {
+    let peers = Vec::from_iter(lists.nodes.keys().map(PeerId::to_string)).join(", ");
     let others = if peers.is_empty() { String::new() } else { format!(", only of {peers}") };
     Error::Invalid(format!(
         "the backup {} has neither keys nor a mutable file system of the peer {peer}{others} (choose another backup with --at or --backup)",
@@ -98,14 +92,13 @@ async fn restore_key(job: &Job, node: &dyn IpfsNode, key: &SavedKey, is_dry_run:
 
 /// Returns what has failed. A file system that lacks content is restored with the blocks that there are.
 async fn restore_files(
-    job: &Job,
+    (job, catalog): (&Job, &Catalog),
     (node, adder): (&dyn IpfsNode, &dyn Adder),
     me: PeerId,
     pin: &Pin,
     is_dry_run: bool,
 ) -> Result<Option<String>> {
-    let catalog = Catalog::load(job, Purpose::Restore).await?;
-    let mut reader = Reader::new(job, &catalog, pin);
+    let mut reader = Reader::new(job, catalog, pin);
     if is_dry_run {
         reader.skip_all().await?;
         job.note(format!("would restore the mutable file system {}", pin.cid)).await;

@@ -266,3 +266,18 @@ async fn no_prune_removes_the_rest_of_an_incomplete_pin_of_which_a_pack_is_away(
 
     assert_eq!((world.names("packs").await, world.names("index").await), before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_blocks_is_noticed_also_if_their_pin_was_incomplete() {
+    let world = World::with(&[2]);
+    world.blocks.borrow_mut().remove(&block(2, 0).0);
+    world.create(1).await.unwrap();
+    assert_eq!(world.verify().await, (vec![], vec![Incomplete]));
+
+    for folder in [pack::FOLDER, index::FOLDER] {
+        world.bucket(0).delete(&world.names(folder).await[0]).await.unwrap();
+    }
+
+    assert_eq!(world.verify().await, (vec![], vec![Damaged]));
+    assert!(world.prune(1).await.is_err());
+}

@@ -1,12 +1,11 @@
 //! The keys and the mutable file systems of single peers.
 
 use super::world::{World, block, blocks_of, pin};
-use crate::encryption::Key;
 use crate::manifest::{self, NODES};
-use crate::nodes;
+use crate::nodes::{self, Lists};
 use crate::retention::Retention;
 use cluster_component::ipfs_node::ExportedKey;
-use cluster_types::backup::{BackupState, NodeState};
+use cluster_types::backup::{BackupOptions, BackupState, NodeState};
 use cluster_types::{Cid, PeerId};
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ fn state(world: &World, earlier: &[u8], file: u8, keys: &[&'static str]) -> Node
     let key =
         |name: &&'static str| ExportedKey { name: (*name).into(), key: (*name).into(), id: id(name), record: None };
     let mut state = NodeState::default();
-    state.earlier_files = saved(earlier, &[]).0;
+    state.exports = [file].iter().chain(earlier).map(u8::to_string).collect();
     state.files = Some(pin(file).cid);
     state.keys = world.key.as_ref().map(|sealing| nodes::seal(sealing, keys.iter().map(key).collect()));
     state
@@ -46,12 +45,14 @@ async fn rotate(world: &World, peer: PeerId) -> Saved {
     assert_eq!(world.create(1).await.unwrap().state, BackupState::Complete);
     world.prune(1).await.unwrap();
     assert_eq!(world.read_back().await, 1);
+    latest(world, peer).await
+}
+
+async fn latest(world: &World, peer: PeerId) -> Saved {
     let job = world.job(0).0;
     let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
-    let node = nodes::parse(nodes::salvage(&job, &backup).await.unwrap(), world.key.as_ref())
-        .remove(&peer)
-        .unwrap_or_default();
-    (node.files, node.keys.into_iter().map(|key| key.name).collect())
+    let node = Lists::read(&job, &backup).await.unwrap().nodes.remove(&peer).unwrap_or_default();
+    (node.files.iter().map(|files| files.root).collect(), node.keys.into_iter().map(|key| key.name).collect())
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,7 +89,10 @@ async fn a_key_that_cannot_be_read_stays_and_is_reported() {
     failing.error = Some("a is damaged".into());
 
     answer(&world, peer, Some(failing));
-    assert_eq!(rotate(&world, peer).await, saved(&[3], &["b", "a"]));
+    let last_complete = async || world.history().read().await.unwrap().last_complete("place");
+    let before = last_complete().await;
+    assert_eq!(world.create(1).await.unwrap().state, BackupState::Incomplete);
+    assert_eq!((latest(&world, peer).await, last_complete().await), (saved(&[3], &["b", "a"]), before));
     assert_eq!(
         world.problems().await,
         [format!("the last backup could not save keys of the peer {peer}: a is damaged")]
@@ -192,22 +196,54 @@ async fn a_file_system_that_lacks_content_replaces_no_other() {
 
     world.create(1).await.unwrap();
 
-    let job = world.job(0).0;
-    let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
-    assert_eq!(nodes::parse(nodes::salvage(&job, &backup).await.unwrap(), None)[&peer].files, saved(&[1, 3, 2], &[]).0);
+    assert_eq!(latest(&world, peer).await, saved(&[1, 3, 2], &[]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_keys_that_were_saved_with_the_secret_key_count() {
+async fn a_root_that_recurs_is_not_replaced_by_a_copy_of_the_folder_from_in_between() {
+    let world = World::with(&[]);
+    let peer = PeerId::random();
+    let give = |file, exports: &[&str]| {
+        let mut state = state(&world, &[], file, &[]);
+        state.exports = exports.iter().map(|id| (*id).to_owned()).collect();
+        answer(&world, peer, Some(state));
+    };
+    give(1, &["first"]);
+    rotate(&world, peer).await;
+    give(1, &["second", "first"]);
+    rotate(&world, peer).await;
+
+    give(2, &["of the copy", "first"]);
+
+    assert_eq!(rotate(&world, peer).await, saved(&[2, 1], &[]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_was_copied_from_another_backup_is_reported_and_not_merged() {
     let world = World::with(&[]).encrypted();
     let peer = PeerId::random();
     fill(&world, peer, 2);
+    let file = format!("{NODES}000001.json");
+    let list = world.bucket(0).get(&manifest::path(&world.create(1).await.unwrap().id, &file)).await.unwrap().unwrap();
+    world.nodes.borrow_mut().clear();
+    world.create_with(|options| options.forgets_node = Some(peer)).await.unwrap();
+    let copy = manifest::path(&manifest::new_id(Default::default(), 1), &file);
+
+    world.bucket(0).put(&copy, list).await.unwrap();
     world.create(1).await.unwrap();
+
+    assert_eq!(latest(&world, peer).await, saved(&[], &[]));
+    assert!(world.problems().await[0].contains(&format!("{copy} has a line that was not written with the key")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_the_backups_do_not_have_cannot_be_forgotten() {
+    let world = World::with(&[1]);
     let job = world.job(0).0;
-    let entries = nodes::salvage(&job, &manifest::list(&job.bucket).await.unwrap()[0]).await.unwrap();
+    let mut options = BackupOptions::default();
+    options.forgets_node = Some(PeerId::random());
 
-    let counts = [world.key.as_ref(), Some(&Key::generate()), None]
-        .map(|key| nodes::parse(entries.clone(), key)[&peer].keys.len());
+    crate::create::run(&job, &world.history(), &world, options).await.unwrap();
 
-    assert_eq!(counts, [1, 0, 0]);
+    assert_eq!(job.totals().objects_damaged, 1);
 }

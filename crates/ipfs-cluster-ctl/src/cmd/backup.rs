@@ -123,6 +123,9 @@ fn text(command: &Backup, report: &BackupReport) -> Option<String> {
 fn line(backup: &backup::Backup) -> String {
     let state = match backup.state {
         BackupState::Complete => "complete".to_owned(),
+        BackupState::Incomplete if backup.pins_incomplete == 0 => {
+            "INCOMPLETE: lacks keys or files of a peer".to_owned()
+        }
         BackupState::Incomplete => {
             format!("INCOMPLETE: lacks content of {}", human::count(backup.pins_incomplete, "pin"))
         }
