@@ -5,13 +5,18 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{self, History, Kind, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Checksum, INCOMPLETE, Manifest, NODES, NODES_INCOMPLETE, PINS, RECORDS, Stored, VERSIONS};
+use crate::manifest::{
+    self, ABSENT, Checksum, INCOMPLETE, Manifest, NODES, NODES_INCOMPLETE, PINS, RECORDS, Stored, VERSIONS,
+    VERSIONS_INCOMPLETE,
+};
 use crate::nodes::{self, Gathered, SavedFiles};
 use crate::packer::{BATCH_MAX, Packer, packing};
+use crate::partial::Absent;
+use crate::retired;
 use crate::source::Source;
 use crate::table::Table;
-use crate::walk::{Walk, lacks_both, replaced_by};
-use crate::{partial, retired};
+use crate::versions::{Versions, lacks_both};
+use crate::walk::Walk;
 use cluster_types::backup::{Backup, BackupOptions, BackupReport};
 use cluster_types::{Cid, PeerId, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
@@ -41,10 +46,11 @@ struct Creation<'a, S> {
     id: &'a str,
     source: &'a S,
     catalog: Catalog,
-    records: Spool,
     whole: Spool,
     incomplete: Spool,
     versions: Spool,
+    versions_incomplete: Spool,
+    absent: Spool,
     nodes: Spool,
     nodes_incomplete: Spool,
     /// A pin whose content was gone before it could be saved.
@@ -83,10 +89,11 @@ pub(crate) async fn run(
         id: &id,
         source,
         catalog,
-        records,
         whole: Spool::new(job)?,
         incomplete: Spool::new(job)?,
         versions: Spool::new(job)?,
+        versions_incomplete: Spool::new(job)?,
+        absent: Spool::new(job)?,
         nodes: Spool::new(job)?,
         nodes_incomplete: Spool::new(job)?,
         left_out: Cell::default(),
@@ -102,12 +109,14 @@ pub(crate) async fn run(
     let mut files = BTreeMap::new();
     // The users come first, because the pins of an interrupted backup can be restored.
     for (kind, lines) in [
-        (RECORDS, this.records),
+        (RECORDS, records),
         (PINS, this.whole),
         (INCOMPLETE, this.incomplete),
         (VERSIONS, this.versions),
+        (VERSIONS_INCOMPLETE, this.versions_incomplete),
         (NODES, this.nodes),
         (NODES_INCOMPLETE, this.nodes_incomplete),
+        (ABSENT, this.absent),
     ] {
         files.extend(upload(job, &id, kind, lines).await?);
     }
@@ -174,10 +183,12 @@ impl<S: Source> Creation<'_, S> {
     /// A pin that is left out can have been replaced. The backup must then have its successor, or it has neither.
     async fn save_all(&self, packer: &Packer<'_>, mut pins: [Spool; 2], mut listed: Table) -> Result<()> {
         for reading in 1.. {
+            // After the pins, because a replacement is recorded before its pin.
+            let versions = self.source.versions().await?;
             // The pins of shards come before their roots, because only they name the holders.
             for spool in pins {
                 let lines = stream::iter(spool.lines()?).err_into();
-                lines.try_for_each_concurrent(PINS_AT_ONCE, |line| self.save(packer, line)).await?;
+                lines.try_for_each_concurrent(PINS_AT_ONCE, |line| self.save(packer, &versions, line)).await?;
             }
             let Some(gone) = self.left_out.take() else { break };
             if reading == READINGS_MAX {
@@ -190,12 +201,12 @@ impl<S: Source> Creation<'_, S> {
         Ok(())
     }
 
-    async fn save(&self, packer: &Packer<'_>, line: Vec<u8>) -> Result<()> {
+    async fn save(&self, packer: &Packer<'_>, versions: &Versions, line: Vec<u8>) -> Result<()> {
         let unreadable = || Error::Scratch(io::Error::other("a line of the pinset cannot be read back"));
         let entry = manifest::parse_line(&line).ok_or_else(unreadable)?;
         let pin = entry.clone().into_pin().ok_or_else(unreadable)?;
         let lack = self.save_content(packer, &pin).await?;
-        let lost_version = if lack.is_some() { self.save_replaced(packer, &pin).await? } else { None };
+        let lost_version = if lack.is_some() { self.save_replaced(packer, versions.before(&pin)).await? } else { None };
         match lack {
             None => {
                 self.job.count(|totals| totals.pins += 1);
@@ -207,11 +218,11 @@ impl<S: Source> Creation<'_, S> {
                 self.job
                     .note(format!("{} is saved without all of its content, which has never arrived", pin.cid))
                     .await;
-                self.add_incomplete(&pin, &entry).await?;
+                self.incomplete.add(&entry)?;
             }
             Some(lack) if self.source.is_pinned(pin.cid).await? => {
                 self.job.pin_failed(&pin, lost_version.unwrap_or(lack)).await;
-                self.add_incomplete(&pin, &entry).await?;
+                self.incomplete.add(&entry)?;
             }
             Some(_) => {
                 self.job.note(format!("{} is left out: it was unpinned, and its content is gone", pin.cid)).await;
@@ -219,18 +230,6 @@ impl<S: Source> Creation<'_, S> {
             }
         }
         Ok(())
-    }
-
-    async fn add_incomplete(&self, pin: &Pin, entry: &StateEntry) -> Result<()> {
-        for pin in replaced_by(pin).iter().chain([pin]) {
-            self.record_partial(pin).await?;
-        }
-        Ok(self.incomplete.add(entry)?)
-    }
-
-    async fn record_partial(&self, pin: &Pin) -> Result<()> {
-        let record = partial::record(self.job, &self.catalog, pin).await?;
-        Ok(record.iter().try_for_each(|entry| self.records.add(entry))?)
     }
 
     async fn save_nodes(&self, packer: &Packer<'_>, gathered: &Gathered) -> Result<()> {
@@ -278,7 +277,6 @@ impl<S: Source> Creation<'_, S> {
                 false => format!("restore what is left, and run `backup create --forget-node {peer}`"),
             };
             self.job.pin_failed(&pin, format!("a mutable file system lacks content: {lack} ({advice})")).await;
-            self.record_partial(&pin).await?;
         }
         self.add_of_node(StateEntry::Pin(pin), lack.is_none())?;
         Ok(lack.is_none())
@@ -289,14 +287,19 @@ impl<S: Source> Creation<'_, S> {
         nodes::tagged(self.job.bucket.key.as_ref(), self.id, entry).try_for_each(|entry| list.add(&entry))
     }
 
-    /// Saves the version that a pin without content replaces. Returns what the cluster has lost of that.
-    async fn save_replaced(&self, packer: &Packer<'_>, pin: &Pin) -> Result<Option<String>> {
-        let Some(old) = replaced_by(pin) else { return Ok(None) };
-        let Some(lack) = self.save_content(packer, &old).await? else {
-            self.versions.add(&StateEntry::Pin(old))?;
-            return Ok(None);
-        };
-        Ok(self.source.was_complete(&old).await?.then(|| lacks_both(&old, &lack)))
+    /// Saves the versions that a pin without content replaces. Returns what the cluster has lost of them.
+    async fn save_replaced(&self, packer: &Packer<'_>, versions: Vec<Pin>) -> Result<Option<String>> {
+        let mut loss = None;
+        for old in versions {
+            let lack = self.save_content(packer, &old).await?;
+            if let Some(lack) = &lack
+                && self.source.was_complete(&old).await?
+            {
+                loss = Some(lacks_both(&old, lack));
+            }
+            if lack.is_some() { &self.versions_incomplete } else { &self.versions }.add(&StateEntry::Pin(old))?;
+        }
+        Ok(loss)
     }
 
     /// Returns what is lacking.
@@ -315,7 +318,10 @@ impl<S: Source> Creation<'_, S> {
             for cid in wanted.into_iter().rev() {
                 match self.catalog.get(cid)? {
                     Some(placed) => walk.follow(&placed),
-                    None => walk.lacks(cid, &format!("was found at no peer{cause}")),
+                    None => {
+                        walk.lacks(cid, &format!("was found at no peer{cause}"));
+                        self.absent.add(&Absent::entry(cid))?;
+                    }
                 }
             }
         }

@@ -39,6 +39,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod versions;
 mod walk;
 
 pub use component::{BackupComponent, Parts};

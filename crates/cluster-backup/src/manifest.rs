@@ -20,10 +20,13 @@ pub(crate) const STARTED: &str = "started";
 /// The beginning of the name of an empty file. The number after it orders the backups, also those without a manifest.
 const SEQUENCE: &str = "sequence-";
 
-/// The beginnings of the names of files: pins with all their content, the other pins, the whole versions that these replace, and records.
+/// The beginnings of the names of files: pins with all their content, the other pins, the whole and the other versions that these replace,
+/// the blocks that the backup could not get, and records.
 pub(crate) const PINS: &str = "pins-";
 pub(crate) const INCOMPLETE: &str = "pins-incomplete-";
 pub(crate) const VERSIONS: &str = "versions-";
+pub(crate) const VERSIONS_INCOMPLETE: &str = "versions-incomplete-";
+pub(crate) const ABSENT: &str = "absent-";
 pub(crate) const RECORDS: &str = "records-";
 /// The same for what [`nodes`](crate::nodes) have: keys and whole file systems, and what the backup lacks of them.
 pub(crate) const NODES: &str = "nodes-";
@@ -157,7 +160,7 @@ impl Stored {
 
     /// The files of all kinds.
     pub(crate) fn lists(&self) -> impl Iterator<Item = &str> {
-        [PINS, VERSIONS, NODES, RECORDS].into_iter().flat_map(|kind| self.files(kind))
+        [PINS, VERSIONS, NODES, ABSENT, RECORDS].into_iter().flat_map(|kind| self.files(kind))
     }
 
     /// The files of a kind that it has, or should have.
@@ -227,7 +230,7 @@ pub(crate) fn has_roots(file: &str) -> bool {
 
 /// Whether the backup has never had all of that content.
 pub(crate) fn lacks_content(file: &str) -> bool {
-    [INCOMPLETE, NODES_INCOMPLETE].into_iter().any(|kind| file.starts_with(kind))
+    [INCOMPLETE, VERSIONS_INCOMPLETE, NODES_INCOMPLETE].into_iter().any(|kind| file.starts_with(kind))
 }
 
 pub(crate) fn parse_line(line: &[u8]) -> Option<StateEntry> {
@@ -261,7 +264,7 @@ pub(crate) async fn list_objects(bucket: &Bucket) -> Result<BTreeMap<String, BTr
     let is_ours = |file: &str| {
         [MANIFEST, STARTED].contains(&file)
             || file.strip_prefix(SEQUENCE).is_some_and(|number| number.parse::<u32>().is_ok())
-            || [PINS, INCOMPLETE, VERSIONS, NODES, NODES_INCOMPLETE, RECORDS]
+            || [PINS, INCOMPLETE, VERSIONS, VERSIONS_INCOMPLETE, NODES, NODES_INCOMPLETE, ABSENT, RECORDS]
                 .into_iter()
                 .any(|kind| is_numbered(file, kind))
     };

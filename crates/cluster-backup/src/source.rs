@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::history;
 use crate::job::Job;
 use crate::pack::BLOCK_BYTES_MAX;
+use crate::versions::Versions;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::config::Settings;
@@ -38,6 +39,8 @@ pub(crate) trait Source {
 
     /// Those that a backup saves. Unlike passwords and tokens, the secrets of settings are not hashed.
     async fn records(&self, with_secrets: bool) -> Result<Records>;
+
+    async fn versions(&self) -> Result<Versions>;
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool>;
 
@@ -174,6 +177,10 @@ impl Source for Members {
         let is_secret = |key: &str| key.starts_with(Settings::PREFIX) && !self.settings.is_public(key);
         records.retain(|key, _| !key.starts_with(history::PREFIX) && (with_secrets || !is_secret(key)));
         Ok(records)
+    }
+
+    async fn versions(&self) -> Result<Versions> {
+        Versions::of_cluster(&self.rpc).await
     }
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool> {

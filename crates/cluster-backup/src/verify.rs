@@ -8,10 +8,11 @@ use crate::error::{Error, Result};
 use crate::history::{Checked, History, Memory};
 use crate::index::{self, Entry};
 use crate::job::Job;
-use crate::manifest::{self, MANIFEST, Stored};
+use crate::manifest::{self, ABSENT, MANIFEST, Stored};
+use crate::partial::Absent;
 use crate::table::Table;
 use crate::walk::Walk;
-use crate::{pack, partial, retired};
+use crate::{pack, retired};
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Pin, StateEntry};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -154,21 +155,22 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
 /// Whether a backup still has all that it had. `whole` are the pins that need no further walk.
 async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut Table) -> Result<bool> {
     let mut is_intact = job.unless_damaged(backup.check_manifest()).await?.is_some();
-    for file in backup.lists() {
+    let absent = job.unless_damaged(Absent::read(job, backup).await).await?;
+    is_intact &= absent.is_some();
+    let absent = absent.unwrap_or_default();
+    for file in backup.lists().filter(|file| !file.starts_with(ABSENT)) {
         let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?;
         is_intact &= entries.is_some();
-        for pin in
-            entries.into_iter().flatten().filter_map(StateEntry::into_pin).filter(|_| !manifest::lacks_content(file))
-        {
-            if let Some(lack) = check_pin(job, catalog, &pin, whole).await? {
-                job.pin_failed(&pin, format!("in backup {}: {lack}", backup.id)).await;
+        for pin in entries.into_iter().flatten().filter_map(StateEntry::into_pin) {
+            let loss = match manifest::lacks_content(file) {
+                true => absent.loss(catalog, &pin).await?,
+                false => check_pin(job, catalog, &pin, whole).await?,
+            };
+            if let Some(loss) = loss {
+                job.pin_failed(&pin, format!("in backup {}: {loss}", backup.id)).await;
                 is_intact = false;
             }
         }
-    }
-    for (pin, loss) in job.unless_damaged(partial::losses(job, catalog, backup).await).await?.unwrap_or_default() {
-        job.pin_failed(&pin, format!("in backup {}: {loss}", backup.id)).await;
-        is_intact = false;
     }
     Ok(is_intact)
 }

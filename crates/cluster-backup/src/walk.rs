@@ -92,17 +92,6 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The version that a pin replaces. As the cluster does, a backup keeps it while the pin lacks content.
-pub(crate) fn replaced_by(pin: &Pin) -> Option<Pin> {
-    let old = pin.options.pin_update.filter(|old| pin.kind == PinType::Data && *old != pin.cid)?;
-    Some(Pin { allocations: pin.allocations.clone(), ..Pin::new(old, Default::default()) })
-}
-
-/// The error of a pin for which that version is incomplete too.
-pub(crate) fn lacks_both(old: &Pin, lack: &str) -> String {
-    format!("it lacks content, and so does {}, which it replaces: {lack}", old.cid)
-}
-
 /// The first block that a pin needs, and the levels of links below it; `None` means all. Sharded content needs the list of
 /// its shards, the shards, and their blocks.
 fn extent(pin: &Pin) -> (Cid, Option<u32>) {

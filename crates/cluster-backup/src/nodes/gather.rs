@@ -87,6 +87,19 @@ pub(crate) async fn gather(
     Ok(all)
 }
 
+/// The nodes in the lists that none of these backups has merged. Usually these are only the lists of the last one.
+pub(crate) async fn read_all(job: &Job, backups: &[Stored]) -> Result<Lists> {
+    let mut all = Lists::default();
+    for backup in unmerged(job, backups).await?.into_iter().rev() {
+        let lists = Lists::read(job, backup).await?;
+        all.damage.extend(lists.damage);
+        for (peer, node) in lists.nodes {
+            all.nodes.entry(peer).or_default().add_earlier(node);
+        }
+    }
+    Ok(all)
+}
+
 /// The backups that can have keys or files that no later one has.
 pub(crate) async fn unmerged<'a>(job: &Job, backups: &'a [Stored]) -> Result<Vec<&'a Stored>> {
     let merged = merged_in_latest(job, backups).await?;
@@ -116,23 +129,15 @@ impl Gathered {
         merged.into_iter().chain(keys.map(|(peer, node)| keys_entry(*peer, &node.keys)))
     }
 
-    /// Returns the nodes in the lists that were not merged before. Usually these are only the lists of the latest backup.
     async fn merge(&mut self, job: &Job, backups: &[Stored]) -> Result<Nodes> {
-        let mut nodes = Nodes::new();
-        self.merged = backups.iter().flat_map(paths).collect();
-        for backup in unmerged(job, backups).await?.into_iter().rev() {
-            let lists = Lists::read(job, backup).await?;
-            lists.report_damage(job).await;
-            for (name, problem) in lists.damage {
-                let advice = "put it back, or delete the folder of its backup and run `backup create --take-over`";
-                self.failure = Some(format!("the last backup can lack keys or files: {name} {problem} ({advice})"));
-                self.merged.remove(&name);
-            }
-            for (peer, node) in lists.nodes {
-                nodes.entry(peer).or_default().add_earlier(node);
-            }
+        let lists = read_all(job, backups).await?;
+        lists.report_damage(job).await;
+        self.merged = backups.iter().flat_map(paths).filter(|path| !lists.damage.contains_key(path)).collect();
+        if let Some((name, problem)) = lists.damage.last_key_value() {
+            let advice = "put it back, or delete the folder of its backup and run `backup create --take-over`";
+            self.failure = Some(format!("the last backup can lack keys or files: {name} {problem} ({advice})"));
         }
-        Ok(nodes)
+        Ok(lists.nodes)
     }
 
     async fn add(&mut self, job: &Job, peer: PeerId, state: NodeState) {

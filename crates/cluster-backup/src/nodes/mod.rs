@@ -7,7 +7,7 @@
 mod gather;
 mod lists;
 
-pub(crate) use self::gather::{Gathered, gather, unmerged};
+pub(crate) use self::gather::{Gathered, gather, read_all, unmerged};
 pub(crate) use self::lists::{Lists, failure_entry, files_pin, tagged};
 
 use crate::config::BackupConfig;

@@ -7,13 +7,14 @@ use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Flaw, INCOMPLETE, STARTED, Stored};
+use crate::manifest::{self, Flaw, STARTED, Stored};
+use crate::partial::Absent;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
-use crate::walk::{Walk, replaced_by};
-use crate::{nodes, pack, partial};
+use crate::walk::Walk;
+use crate::{nodes, pack};
 use cluster_types::backup::{BackupReport, BackupState};
-use cluster_types::{Pin, StateEntry, Timestamp};
+use cluster_types::{StateEntry, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -125,19 +126,10 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     let mut whole = Table::new(&job.scratch)?;
     let (missing, missing_packs) = blocks_of_missing_packs(job).await?;
     for backup in backups {
-        let damaged = |pin: &Pin, lack| {
-            let problem = format!("lacks content of {}, so nothing was pruned: {lack}", pin.cid);
-            Err(Error::damaged(format!("the backup {}", backup.id), problem))
-        };
-        if let Some((pin, loss)) = partial::losses(job, catalog, backup).await?.pop() {
-            return damaged(&pin, loss);
-        }
+        let absent = Absent::read(job, backup).await?;
         // If its manifest is damaged, its lists still say what can be restored.
         for file in backup.lists().filter(|file| manifest::has_roots(file)) {
-            let pins = backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin);
-            let with_replaced =
-                |pin| replaced_by(&pin).filter(|_| file.starts_with(INCOMPLETE)).into_iter().chain([pin]);
-            for pin in pins.flat_map(with_replaced) {
+            for pin in backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin) {
                 let key = Walk::key(&pin);
                 if whole.get(&key)?.is_some() {
                     continue;
@@ -155,19 +147,22 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                         catalog.need(&block);
                     }
                 }
-                match walk.lack() {
-                    None => drop(whole.insert(&key, Default::default())?),
-                    Some(_) if manifest::lacks_content(file) && !was_saved => {}
-                    Some(_) if manifest::lacks_content(file) => {
-                        let names =
-                            Vec::from_iter(missing_packs.iter().take(3).map(|name| pack::path(name))).join(", ");
-                        return Err(Error::Invalid(format!(
-                            "nothing was pruned, because {} needs a CAR file that is missing, such as {names} (put it back, or accept \
-                             its loss by deleting its file in `index`)",
-                            pin.cid
-                        )));
-                    }
-                    Some(lack) => return damaged(&pin, lack),
+                let loss = match walk.lack() {
+                    None => whole.insert(&key, Default::default()).map(|_| None)?,
+                    Some(_) if manifest::lacks_content(file) => absent.loss(catalog, &pin).await?,
+                    lack => lack,
+                };
+                if let Some(loss) = loss {
+                    let problem = format!("lacks content of {}, so nothing was pruned: {loss}", pin.cid);
+                    return Err(Error::damaged(format!("the backup {}", backup.id), problem));
+                }
+                if was_saved {
+                    let names = Vec::from_iter(missing_packs.iter().take(3).map(|name| pack::path(name))).join(", ");
+                    return Err(Error::Invalid(format!(
+                        "nothing was pruned, because {} needs a CAR file that is missing, such as {names} (put it back, or accept \
+                         its loss by deleting its file in `index`)",
+                        pin.cid
+                    )));
                 }
             }
         }

@@ -9,7 +9,8 @@ use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::manifest;
-use crate::walk::{Walk, replaced_by};
+use crate::versions::Versions;
+use crate::walk::Walk;
 use cluster_component::component::Adder;
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::backup::{BackupReport, Restorable};
@@ -38,7 +39,7 @@ pub(crate) async fn run(
         adder,
         catalog: &catalog,
         claims: Claims::new(job, rpc)?,
-        versions: Default::default(),
+        versions: Versions::of_cluster(rpc).await?,
         is_dry_run,
     };
     let restorable = RefCell::new(Restorable::default());
@@ -47,8 +48,7 @@ pub(crate) async fn run(
         while walk.next_placed().await?.is_some() {}
         match walk.lack() {
             Some(_) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {
-                let has_version = replaced_by(&pin).map_or(Ok(None), |old| catalog.get(old.cid))?.is_some();
-                if has_version && !is_dry_run {
+                if !is_dry_run && !restorer.saved_versions(&pin)?.is_empty() {
                     restorer.refill(pin, true).await?;
                 }
             }

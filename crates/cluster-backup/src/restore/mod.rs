@@ -18,8 +18,10 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory, Survey};
 use crate::job::Job;
-use crate::manifest::{self, MANIFEST, PINS, Stored, VERSIONS};
-use crate::{partial, verify};
+use crate::manifest::{self, MANIFEST, PINS, Stored};
+use crate::partial::Absent;
+use crate::verify;
+use crate::versions::Versions;
 use cluster_component::component::Adder;
 use cluster_component::rpc::Rpc;
 use cluster_types::backup::{BackupOptions, BackupReport, RestoreOrder};
@@ -52,7 +54,7 @@ pub(crate) async fn run(
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
     restore_pins(job, (rpc, adder), backup, files, order).await?;
     if !is_search(order) {
-        node::announce(job, backup).await?;
+        node::announce(job, &survey.backups, later).await?;
     }
     if is_remembered {
         history.set_restore(None).await?;
@@ -89,19 +91,15 @@ async fn restore_pins(
 ) -> Result<()> {
     let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
-    let mut versions = BTreeSet::new();
-    for file in backup.files(VERSIONS) {
-        versions.extend(backup.salvage(job, file).await?.iter().filter_map(StateEntry::cid));
-    }
+    let versions = Versions::of_backup(job, backup).await?;
     let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, versions, is_dry_run: order.is_dry_run };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
-    let mut reduced = BTreeSet::new();
+    let mut absent = Absent::default();
     if files.iter().any(|file| backup.has_only_awaited(file)) {
         // Otherwise lost blocks would pass for ones that never arrived.
         verify::list_packs(job).await?;
-        let losses = job.unless_damaged(partial::losses(job, &catalog, backup).await).await?;
-        reduced.extend(losses.into_iter().flatten().map(|(pin, _)| pin.cid));
+        absent = job.unless_damaged(Absent::read(job, backup).await).await?.unwrap_or_default();
     }
     for file in files {
         let entries = backup.salvage(job, file).await?;
@@ -109,11 +107,17 @@ async fn restore_pins(
             unmatched.retain(|cid| requests.cid() != Some(*cid));
             has_match = true;
         });
-        let is_awaited =
-            |saved: &Requests| backup.has_only_awaited(file) && saved.cid().is_some_and(|cid| !reduced.contains(&cid));
+        let restore = async |saved: Requests| {
+            let mut is_awaited = backup.has_only_awaited(file);
+            if let Some(pin) = saved.pin().filter(|_| is_awaited) {
+                for pin in restorer.versions.before(&pin).iter().chain([&pin]) {
+                    is_awaited &= absent.loss(&catalog, pin).await?.is_none();
+                }
+            }
+            restorer.restore(saved, is_awaited).await
+        };
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
-        let marked = current.map(|saved| Ok((is_awaited(&saved), saved)));
-        marked.try_for_each_concurrent(PINS_AT_ONCE, |(is_awaited, saved)| restorer.restore(saved, is_awaited)).await?;
+        current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;
     }
     if is_search(order) && !has_match {
         return Err(no_match(backup));

@@ -24,7 +24,7 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let survey = history.survey(&job.bucket).await?;
     let (backup, later) = super::choose(&survey.backups, order)?;
-    let mut lists = Lists::read(job, backup).await?;
+    let mut lists = read_until(job, &survey.backups, later).await?;
     let saved = lists.nodes.remove(&peer);
     if saved.is_none() && lists.damage.is_empty() {
         return Err(no_such_node(backup, peer, &lists));
@@ -57,14 +57,19 @@ pub(crate) async fn run(
 }
 
 /// Says what a restore of everything leaves in the backup.
-pub(super) async fn announce(job: &Job, backup: &Stored) -> Result<()> {
-    let lists = Lists::read(job, backup).await?;
+pub(super) async fn announce(job: &Job, all: &[Stored], later: &[Stored]) -> Result<()> {
+    let lists = read_until(job, all, later).await?;
     lists.report_damage(job).await;
     for peer in lists.nodes.keys() {
         let advice = format!("run `backup restore --node {peer}` at the peer that should have them");
         job.note(format!("the keys and files of the peer {peer} are not restored ({advice})")).await;
     }
     Ok(())
+}
+
+/// What the backup before the `later` ones has, and what it could not take from earlier ones.
+async fn read_until(job: &Job, all: &[Stored], later: &[Stored]) -> Result<Lists> {
+    nodes::read_all(job, &all[..all.len() - later.len()]).await
 }
 
 fn no_such_node(backup: &Stored, peer: PeerId, lists: &Lists) -> Error {

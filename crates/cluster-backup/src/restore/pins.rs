@@ -6,9 +6,9 @@ use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::walk::{lacks_both, replaced_by};
+use crate::versions::{self, Versions, lacks_both};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
-use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Accounts, Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
@@ -16,7 +16,6 @@ use cluster_types::integrity::CheckResult;
 use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::future::try_join;
 use futures::{StreamExt, TryFutureExt, stream};
-use std::collections::BTreeSet;
 use tokio::sync::mpsc;
 
 pub(super) struct Restorer<'a> {
@@ -25,8 +24,7 @@ pub(super) struct Restorer<'a> {
     pub(super) adder: &'a dyn Adder,
     pub(super) catalog: &'a Catalog,
     pub(super) claims: Claims,
-    /// The replaced versions that the backup had whole.
-    pub(super) versions: BTreeSet<Cid>,
+    pub(super) versions: Versions,
     pub(super) is_dry_run: bool,
 }
 
@@ -58,7 +56,7 @@ impl Restorer<'_> {
     }
 
     /// Sends the content of a pin of the cluster to its holders, unless one has it. The result is as for a restore.
-    /// `is_awaited`: its content has never arrived, and only the version that it replaces is expected.
+    /// `is_awaited`: its content has never arrived, and only the versions that it replaces are expected.
     pub(super) async fn refill(&self, pin: Pin, is_awaited: bool) -> Result<()> {
         let outcome = async {
             match self.holders(&Requests::shared(pin.clone()), &pin).await? {
@@ -217,28 +215,49 @@ impl Restorer<'_> {
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
         drop(claim);
-        let replaced = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { None };
+        let replaced = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { Vec::new() };
         ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
         }
-        match replaced {
-            Some((old, Some(lack))) => return Err(failure(lacks_both(&old, &lack))),
-            Some((old, None)) => ingest.keep_replaced(&old).await?,
-            None => {}
+        let mut loss = None;
+        for (old, lack) in replaced {
+            match lack {
+                None => ingest.keep_replaced(&old).await?,
+                Some(lack) if self.was_complete(&old).await? => loss = Some(failure(lacks_both(&old, &lack))),
+                Some(_) => {}
+            }
         }
-        Ok(lack.map_or(Outcome::Restored, Outcome::Lacking))
+        loss.map_or(Ok(lack.map_or(Outcome::Restored, Outcome::Lacking)), Err)
     }
 
-    /// Sends the version that a pin without content replaces, if the backup has it. Returns it, and what it lacks.
-    async fn send_replaced(&self, pin: &Pin, ingest: &mut dyn Ingest) -> Result<Option<(Pin, Option<String>)>> {
-        let Some(old) = replaced_by(pin) else { return Ok(None) };
-        if self.catalog.get(old.cid)?.is_none() && !self.versions.contains(&old.cid) {
-            return Ok(None);
+    async fn was_complete(&self, version: &Pin) -> Result<bool> {
+        let is_whole = self.versions.whole.contains(&version.cid);
+        Ok(is_whole || self.rpc.call::<Cluster::WasComplete>(Target::Local, version.clone()).await?)
+    }
+
+    /// The versions that a pin replaces, and of which the backups have or had something.
+    pub(super) fn saved_versions(&self, pin: &Pin) -> Result<Vec<Pin>> {
+        let mut saved = Vec::new();
+        for old in self.versions.before(pin) {
+            saved.extend(
+                (self.catalog.get(old.cid)?.is_some() || self.versions.whole.contains(&old.cid)).then_some(old),
+            );
         }
-        let mut reader = Reader::new(self.job, self.catalog, &old);
-        send(&mut reader, ingest).await?;
-        Ok(Some((old.clone(), reader.lack())))
+        Ok(saved)
+    }
+
+    /// Sends these versions, and has the cluster keep them. Returns them, each with what it lacks.
+    async fn send_replaced(&self, pin: &Pin, ingest: &mut dyn Ingest) -> Result<Vec<(Pin, Option<String>)>> {
+        let mut sent = Vec::new();
+        for old in self.saved_versions(pin)? {
+            let record = versions::record(&old, self.job.started_at).map(|(key, value)| (key, Some(value)));
+            self.rpc.call::<Accounts::EditRecords>(Target::Local, Vec::from_iter(record)).await?;
+            let mut reader = Reader::new(self.job, self.catalog, &old);
+            send(&mut reader, ingest).await?;
+            sent.push((Pin { reference: None, ..old }, reader.lack()));
+        }
+        Ok(sent)
     }
 
     /// The requests that the cluster has for the CID of a saved pin.

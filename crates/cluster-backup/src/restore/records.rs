@@ -74,18 +74,21 @@ fn missing_settings(saved: &Records, existing: &Records) -> RecordEdits {
 }
 
 async fn missing_users(job: &Job, saved: Records, existing: &Records, order: &RestoreOrder) -> RecordEdits {
-    let is_missing = |name: &String| Account::read(existing, name).is_none();
-    let names: BTreeSet<String> = Account::all(&saved).map(|account| account.name).filter(is_missing).collect();
-    // An interruption can have left the users without the record that requires a login.
-    if names.is_empty() && (existing.contains_key(HAS_USERS) || Account::all(&saved).next().is_none()) {
-        return Vec::new();
-    }
+    let Some(names) = missing_names(&saved, existing) else { return Vec::new() };
     if existing.contains_key(HAS_USERS) && !order.adds_users {
         job.note(format!("users of the backup that the cluster lacks: {} (--users adds them)", names.len())).await;
         return Vec::new();
     }
     job.count(|totals| totals.users = names.len() as u64);
     edits(saved, &names)
+}
+
+/// `None`: nothing is missing. An interruption can have left all users without the record that requires a login.
+fn missing_names(saved: &Records, existing: &Records) -> Option<BTreeSet<String>> {
+    let is_missing = |name: &String| Account::read(existing, name).is_none();
+    let names: BTreeSet<String> = Account::all(saved).map(|account| account.name).filter(is_missing).collect();
+    let lacks_mark = !existing.contains_key(HAS_USERS) && Account::all(saved).next().is_some();
+    (lacks_mark || !names.is_empty()).then_some(names)
 }
 
 /// `None`: some are damaged. The others could give a user more rights than they had.

@@ -281,3 +281,22 @@ async fn the_loss_of_blocks_is_noticed_also_if_their_pin_was_incomplete() {
     assert_eq!(world.verify().await, (vec![], vec![Damaged]));
     assert!(world.prune(1).await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn blocks_that_arrive_later_hide_no_loss_of_an_incomplete_pin() {
+    let world = World::with(&[2]);
+    world.blocks.borrow_mut().retain(|cid, _| [pin(2).cid, block(2, 0).0].contains(cid));
+    world.create(1).await.unwrap();
+    let (_, data) = block(2, 0);
+    for name in world.names(pack::FOLDER).await {
+        let rot = |bytes: &mut Vec<u8>| {
+            bytes.windows(data.len()).position(|it| it == data).into_iter().for_each(|at| bytes[at] ^= 1);
+        };
+        world.change(&name, rot).await;
+    }
+    world.set(&[2]);
+
+    world.create(1).await.unwrap();
+
+    assert_eq!(world.verify().await.1, [Damaged, Damaged]);
+}

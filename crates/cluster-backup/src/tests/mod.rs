@@ -121,3 +121,19 @@ async fn a_backup_has_one_version_of_a_pin_whenever_that_is_replaced_and_collect
         assert_eq!(world.verify().await, (vec![], vec![BackupState::Complete]));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_has_the_last_version_with_content_however_many_have_replaced_it() {
+    let world = World::with(&[1]);
+    let [first, second] = world::AWAITED.map(pin);
+    let now = Default::default();
+    for (new, old) in [(&first, pin(1)), (&second, first.clone())] {
+        world.records.borrow_mut().extend(crate::versions::record(&Pin { reference: Some(new.cid), ..old }, now));
+    }
+    *world.pins.borrow_mut() = vec![second];
+
+    let backup = world.create(1).await.unwrap();
+
+    assert_eq!(backup.state, BackupState::Complete);
+    assert_eq!(backup.uploaded_bytes, world.blocks.borrow().values().map(|data| data.len() as u64).sum::<u64>());
+}

@@ -2,7 +2,7 @@
 
 use super::world::{World, block, blocks_of, pin};
 use crate::manifest::{self, NODES};
-use crate::nodes::{self, Lists};
+use crate::nodes;
 use crate::retention::Retention;
 use cluster_component::ipfs_node::ExportedKey;
 use cluster_types::backup::{BackupOptions, BackupState, NodeState};
@@ -50,8 +50,8 @@ async fn rotate(world: &World, peer: PeerId) -> Saved {
 
 async fn latest(world: &World, peer: PeerId) -> Saved {
     let job = world.job(0).0;
-    let backup = manifest::list(&job.bucket).await.unwrap().pop().unwrap();
-    let node = Lists::read(&job, &backup).await.unwrap().nodes.remove(&peer).unwrap_or_default();
+    let backups = manifest::list(&job.bucket).await.unwrap();
+    let node = nodes::read_all(&job, &backups).await.unwrap().nodes.remove(&peer).unwrap_or_default();
     (node.files.iter().map(|files| files.root).collect(), node.keys.into_iter().map(|key| key.name).collect())
 }
 
@@ -175,6 +175,7 @@ async fn a_list_that_is_away_for_a_while_is_merged_when_it_is_back() {
         world.bucket(0).delete(&path).await.unwrap();
         world.take_over().await.unwrap();
         world.bucket(0).put(&path, bytes).await.unwrap();
+        assert_eq!(latest(&world, peer).await, saved(&[2], &["site"]), "{file}");
 
         world.prune_by(1, Retention { last: 1, ..Retention::default() }, true).await.unwrap();
 

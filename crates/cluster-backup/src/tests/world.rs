@@ -11,6 +11,7 @@ use crate::manifest::{self, NODES, PINS};
 use crate::restore::reader::Reader;
 use crate::retention::Retention;
 use crate::source::{Found, Source};
+use crate::versions::Versions;
 use crate::{create, pack, prune, verify};
 use bytes::Bytes;
 use cluster_component::PageStream;
@@ -268,6 +269,10 @@ impl Source for World {
 
     async fn records(&self, _: bool) -> Result<Records> {
         Ok([("record".to_owned(), vec![1])].into())
+    }
+
+    async fn versions(&self) -> Result<Versions> {
+        Ok(Versions::in_records(&self.records.borrow()))
     }
 
     async fn is_pinned(&self, cid: Cid) -> Result<bool> {

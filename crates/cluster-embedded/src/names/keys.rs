@@ -34,6 +34,14 @@ fn invalid(text: impl Into<String>) -> ConnectorError {
     ConnectorError::Invalid(text.into())
 }
 
+fn not_found(name: &str) -> ConnectorError {
+    ConnectorError::NotFound(format!("no key named {name} was found"))
+}
+
+fn can_sign(key: &Keypair) -> bool {
+    key.sign(MESSAGE_PREFIX).is_ok_and(|signature| key.public().verify(MESSAGE_PREFIX, &signature))
+}
+
 fn id(key: &Keypair) -> PeerId {
     key.public().to_peer_id()
 }
@@ -102,7 +110,7 @@ impl Keystore {
     /// The file of a key, and its IPNS name. It is not encoded again, because libp2p writes no RSA keys.
     pub(crate) fn export(&self, name: &str) -> Result<(Bytes, PeerId), ConnectorError> {
         let _one_at_a_time = self.changing.lock();
-        let key = self.existing(name)?;
+        let key = self.working(name)?.ok_or_else(|| not_found(name))?;
         let bytes = match name {
             OWN_KEY => key.to_protobuf_encoding().map_err(|error| invalid(error.to_string()))?,
             _ => fs::read(self.path_to("read", name)?).map_err(|error| self.failed(&error))?,
@@ -115,11 +123,14 @@ impl Keystore {
     pub(crate) fn restore(&self, wanted: &str, bytes: Bytes) -> Result<(String, Keypair), ConnectorError> {
         let key =
             Keypair::from_protobuf_encoding(&bytes).map_err(|error| invalid(format!("it is not a key: {error}")))?;
-        let is_same = |name: &String| self.named(name).is_ok_and(|known| known.as_ref().map(id) == Some(id(&key)));
+        if !can_sign(&key) {
+            return Err(invalid("it cannot sign (restore it from an earlier backup)"));
+        }
+        let is_same = |name: &String| self.working(name).is_ok_and(|known| known.as_ref().map(id) == Some(id(&key)));
         if let Some(name) = self.names()?.into_iter().find(is_same) {
             return Ok((name, key));
         }
-        let name = match self.named(wanted) {
+        let name = match self.working(wanted) {
             Err(ConnectorError::Invalid(_)) => {
                 let path = self.path_to("restore", wanted)?;
                 fs::rename(&path, path.with_extension("damaged")).map_err(|error| self.failed(&error))?;
@@ -167,7 +178,15 @@ impl Keystore {
     }
 
     fn existing(&self, name: &str) -> Result<Keypair, ConnectorError> {
-        self.named(name)?.ok_or_else(|| ConnectorError::NotFound(format!("no key named {name} was found")))
+        self.named(name)?.ok_or_else(|| not_found(name))
+    }
+
+    /// Fails for a damaged key that can still be read, as one of RSA can.
+    fn working(&self, name: &str) -> Result<Option<Keypair>, ConnectorError> {
+        match self.named(name)? {
+            Some(key) if !can_sign(&key) => Err(invalid(format!("the key {name:?} cannot sign: restore or remove it"))),
+            key => Ok(key),
+        }
     }
 
     fn named(&self, name: &str) -> Result<Option<Keypair>, ConnectorError> {
@@ -237,4 +256,26 @@ fn generated_rsa(bits: u64) -> Result<Bytes, ConnectorError> {
     key.required_number(1, 0); // The type: RSA.
     key.bytes(2, &pkcs8.as_ref()[HEAD_BYTES..]);
     Ok(key.0.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_cannot_sign_is_not_exported_and_a_restore_replaces_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let keys = Keystore::new(folder.path().into(), Keypair::generate_ed25519());
+        keys.add("site", NewKey::Generated { kind: "rsa".into(), bits: None }).unwrap();
+        let good = keys.export("site").unwrap();
+        let mut bytes = good.0.to_vec();
+        let in_exponent = bytes.len() - 330;
+        bytes[in_exponent] ^= 1;
+        fs::write(keys.path_to("write", "site").unwrap(), bytes).unwrap();
+
+        assert!(keys.export("site").is_err());
+        keys.restore("site", good.0.clone()).unwrap();
+
+        assert_eq!(keys.export("site").unwrap(), good);
+    }
 }

@@ -152,12 +152,17 @@ fn proc_a_backup_of_version_2_is_restored_and_continued() {
     restore_and_continue("2-backup");
 }
 
-/// The backup has a file, a sharded file, and the admin `ada`. A tenant has a request for the first file.
-fn restore_and_continue(name: &str) {
+pub(super) fn unpacked(name: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     let archive =
         fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/formats/{name}.tar.gz")));
     tar::Archive::new(flate2::read::GzDecoder::new(archive.expect("there"))).unpack(&folder).expect("unpacked");
+    folder
+}
+
+/// The backup has a file, a sharded file, and the admin `ada`. A tenant has a request for the first file.
+fn restore_and_continue(name: &str) {
+    let folder = unpacked(name);
     let key = Some(folder.path().join("key.txt")).filter(|key| key.exists());
     let key = Vec::from_iter(key.map(|key| ("CLUSTER_BACKUP_KEYFILE", key.display().to_string())));
     let cluster = Cluster::start("crdt", 1, &[in_folder(folder.path()), key].concat());
@@ -198,8 +203,11 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     let first = Cluster::start("crdt", 1, &in_folder(folder.path()));
     let files = first.add(1, 1_000, "--name=kept");
     let replaced = first.add(2, 1_000_000, "--name=replaced");
-    first.ctl(0, &format!("pin update --no-status {} {UNKNOWN}", cid_of(&replaced)));
-    first.ctl(0, &format!("pin rm {}", cid_of(&replaced)));
+    let between = cluster_testkit::chance::numbered_cid(1).to_string();
+    for (old, new) in [(cid_of(&replaced).to_string(), &*between), (between.clone(), UNKNOWN)] {
+        first.ctl(0, &format!("pin update --no-status {old} {new}"));
+        first.ctl(0, &format!("pin rm --no-status {old}"));
+    }
     until(&first.peers[0], &["health"], |health| health.contains("degraded"));
     first.ctl(0, "backup create");
     first.ctl(0, "backup prune --keep 1");

@@ -77,6 +77,7 @@ fn proc_keys_that_a_node_has_lost_outlive_new_ones() {
     fs::write(keys.join("key_me"), "cut").expect("written");
     let new = node.json("key/gen?arg=new")["Id"].clone();
     assert!(ctl(&node, 3, "backup create").contains("key_me is not a key"));
+    assert!(ctl(&node, 0, "backup ls").contains("| INCOMPLETE: lacks keys or files of a peer |"));
     ctl(&node, 0, "backup prune --keep 1");
 
     assert!(ctl(&node, 3, &format!("backup restore --node {}", id_of(&node))).contains("could not give all"));
@@ -142,4 +143,19 @@ fn proc_the_schedule_saves_a_cluster_that_has_files_and_no_pins() {
     node.send("files/write?arg=/file&create", "only copy").expect("written");
 
     until(&node.peer, &["backup", "ls"], |list| list.contains("| complete | 0 pins |"));
+}
+
+/// The lines of the first backup have no tags, and those of the second have.
+#[test]
+fn proc_the_keys_and_files_in_backups_of_version_2_are_restored() {
+    let home = super::folder::unpacked("2-backup-nodes");
+    let peer = fs::read_to_string(home.path().join("peer.txt")).expect("read");
+    for backup in ["20270104T050422.072Z-dd4fd717", "20270104T050425.947Z-a2fff383"] {
+        let node = node(home.path(), &home.path().join("key.txt").display().to_string());
+
+        ctl(&node, 0, &format!("backup restore --backup {backup} --node {}", peer.trim()));
+
+        assert_eq!(node.ok("files/read?arg=/file"), "only copy");
+        assert!(node.ok("key/list").contains("k51qzi5uqu5dhlbvjzk7jjt3knf4fy3x1j7mjia5mr7ekoklmpcnpq08c6e1tp"));
+    }
 }
