@@ -245,6 +245,10 @@ impl Members {
     }
 
     async fn change(&self, change: ChangeMembers<Member, ()>, retain: bool) -> Result<(), MemberError> {
+        // A leader that has removed itself steps down a moment later. The library asserts that it gets no change until then.
+        if self.engine.metrics().borrow().membership_config.membership().get_node(&self.me).is_none() {
+            return Err(MemberError::Engine("the leader has just left the cluster (try again)".into()));
+        }
         match in_time(self.patience.network, self.engine.change_membership(change, retain)).await {
             Some(Ok(_)) => Ok(()),
             Some(Err(error)) => Err(MemberError::Engine(error.to_string())),
