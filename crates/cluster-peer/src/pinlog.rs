@@ -27,7 +27,7 @@ const RECORDS_AT_ONCE: usize = 256;
 const GIVEN_UP: &str = "the change was not made, because its client has closed the connection, or the time in its header \
                         X-Timeout-Ms has passed: repeat it, and wait for the answer";
 
-const LEAVING: &str = "this peer is leaving its cluster, and accepts no changes: use another member";
+pub(crate) const LEAVING: &str = "this peer is leaving its cluster, and accepts no changes: use another member";
 
 /// While it exists, the peer refuses changes.
 pub(crate) type Closed<'a> = RwLockWriteGuard<'a, ()>;
@@ -133,7 +133,7 @@ impl PinLog {
     }
 
     /// Fails as soon as a caller waits in [`close`](Self::close): tokio's lock lets no reader pass a writer.
-    fn keep_open(&self) -> Result<RwLockReadGuard<'_, ()>, ClusterError> {
+    pub(crate) fn keep_open(&self) -> Result<RwLockReadGuard<'_, ()>, ClusterError> {
         let open = self.open.try_read();
         if self.consensus.has_left(&self.me) {
             return Err(ClusterError::NotReady(REMOVED));

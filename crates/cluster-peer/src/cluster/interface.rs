@@ -311,7 +311,12 @@ impl Copies for MainCluster {
     }
 
     fn note_upload(&self, cid: &Cid, is_remote: bool) -> Result<(), ClusterError> {
+        // A peer that leaves closes first, and then looks for uploads. So one of the two sees the other.
         let _receiving = self.receiving();
+        drop(self.pin_log.keep_open()?);
+        if self.own_drain.has_asked() {
+            return Err(ClusterError::NotReady(crate::pinlog::LEAVING));
+        }
         self.note_early_upload(cid, is_remote)?;
         self.own_drain.reopen();
         Ok(())

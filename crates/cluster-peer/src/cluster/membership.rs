@@ -286,11 +286,10 @@ impl MainCluster {
         }
     }
 
-    /// Leaves the cluster, if the configuration says that a peer leaves when it stops. One that is being removed leaves only
-    /// when it is drained: the operator takes its leaving for that.
+    /// Leaves the cluster, if the configuration says that a peer leaves when it stops.
     pub(super) async fn leave(&self) {
-        if !self.config.leave_on_shutdown || *self.removed.borrow() || !*self.ready.borrow() || self.own_drain.removes()
-        {
+        let is_member = !*self.removed.borrow() && *self.ready.borrow();
+        if !self.config.leave_on_shutdown || !is_member || !self.own_drain.begin_to_leave().await {
             return;
         }
         self.hand_over_before_leaving().await;

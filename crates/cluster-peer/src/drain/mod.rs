@@ -29,6 +29,9 @@ use uploads::Uploads;
 /// The row in which a peer stores that it is draining.
 const ROW: StoredValue<Drain> = StoredValue::new(Table::Peer, b"drain");
 
+const STOPPING: &str = "the peer is stopping, and leaves after cluster.leave_timeout even if it is not drained: keep its data \
+                        until `ipfs-cluster-ctl health` is ok";
+
 /// The drain state of this peer.
 #[derive(Debug, Default)]
 pub(crate) struct OwnDrain {
@@ -49,9 +52,18 @@ impl OwnDrain {
         self.drain.borrow().is_some() || self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// Whether the peer leaves for good when it is drained.
-    pub(crate) fn removes(&self) -> bool {
-        self.drain.borrow().is_some_and(|drain| drain.removes)
+    /// Whether the peer has asked for its removal, which can take effect at any time.
+    pub(crate) fn has_asked(&self) -> bool {
+        self.drain.borrow().is_some_and(|drain| drain.has_asked)
+    }
+
+    /// Whether a peer that is stopping can leave. If so, it takes no more orders. One that is being removed leaves only when it is
+    /// drained: the operator takes its leaving for that.
+    pub(crate) async fn begin_to_leave(&self) -> bool {
+        let _ordering = self.ordering.lock().await;
+        let can_leave = !self.drain.borrow().is_some_and(|drain| drain.removes);
+        self.is_leaving.store(can_leave, Ordering::Relaxed);
+        can_leave
     }
 
     /// Call this when this peer can have something new that only it has. If it was drained, it is so no more, until it has measured
@@ -124,6 +136,9 @@ impl Drainer<'_> {
     pub(crate) async fn obey(self, order: DrainOrder) -> Result<(), ClusterError> {
         let is_last = self.parts.consensus.peers().await?.into_iter().eq([self.parts.rpc.me()]);
         let ordering = self.own.ordering.lock().await;
+        if self.own.is_leaving.load(Ordering::Relaxed) {
+            return Err(ClusterError::Invalid(STOPPING.into()));
+        }
         let before = *self.own.drain.borrow();
         let can_be_removed = !is_last || self.own.has_left.load(Ordering::Relaxed);
         let after = Drain::after(before, order, can_be_removed, self.parts.clock.now().wall)

@@ -24,10 +24,10 @@ impl Uploads {
         Upload { uploads: self.clone(), clock }
     }
 
-    /// Whether an upload has not ended, or has only just ended.
-    pub(super) fn are_going_on(&self, now: Duration) -> bool {
+    /// Whether an upload has not ended, or had only just ended at this time, or has ended since.
+    pub(super) fn went_on_since(&self, time: Duration) -> bool {
         let (count, ended) = *self.0.lock();
-        count > 0 || now < ended
+        count > 0 || time < ended
     }
 }
 

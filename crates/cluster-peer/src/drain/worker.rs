@@ -37,13 +37,13 @@ impl Drainer<'_> {
             let Ok(Some(drain)) = orders.wait_for(Option::is_some).await.map(|drain| *drain) else { return };
             orders.mark_unchanged();
             // Order: a new order replaces the old one.
-            let must_leave = tokio::select! {
+            let drained_at = tokio::select! {
                 biased;
-                _ = orders.changed() => false,
-                () = self.hand_over(drain, None, Some(&record)) => true,
+                _ = orders.changed() => None,
+                measured_at = self.hand_over(drain, None, Some(&record)) => Some(measured_at),
             };
-            if must_leave {
-                if let Err(error) = self.leave_for_good(drain).await {
+            if let Some(drained_at) = drained_at {
+                if let Err(error) = self.leave_for_good(drain, drained_at).await {
                     tracing::error!(%error, "this peer is drained, but could not leave the cluster yet");
                     record.failed(&error);
                     self.report_obstacle(&error);
@@ -58,8 +58,8 @@ impl Drainer<'_> {
 
     /// Returns when other peers hold everything that this one does; or, if there is a time limit, when that is over or
     /// nothing more can be handed over. A peer that stays a member goes on measuring, because a new pin can need blocks that
-    /// only it has.
-    async fn hand_over(self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) {
+    /// only it has. The result is the time at which the last measurement began.
+    async fn hand_over(self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) -> Duration {
         let clock = &*self.parts.clock;
         let mut machine = HandOver::new(drain, clock.now().mono, limit);
         let mut common = CommonPins::new(self, self.parts.rpc.me());
@@ -99,7 +99,7 @@ impl Drainer<'_> {
                     match next {
                         Next::Measure => {}
                         Next::Drained if limit.is_none() && !drain.removes => drained_with = pinset,
-                        _ => return,
+                        _ => return now,
                     }
                 }
                 Err(error) => {
@@ -107,7 +107,7 @@ impl Drainer<'_> {
                     record.inspect(|record| record.failed(&error));
                     self.report_obstacle(&error);
                     if machine.time_left(clock.now().mono) == Some(Duration::ZERO) {
-                        return;
+                        return now;
                     }
                 }
             }
@@ -155,13 +155,17 @@ impl Drainer<'_> {
             measured.kept = Some(pins_left(&kept));
             measured.waiting.extend(kept);
         }
-        measured.is_receiving = self.own.uploads.are_going_on(self.parts.clock.now().mono);
+        measured.is_receiving = self.own.uploads.went_on_since(now);
         Ok(measured)
     }
 
     /// Removes this peer from the cluster after it was drained, and signals that it should stop.
-    async fn leave_for_good(self, drain: Drain) -> Result<(), ClusterError> {
+    async fn leave_for_good(self, drain: Drain, drained_at: Duration) -> Result<(), ClusterError> {
         let _closed = self.host.close().await?;
+        // From now on, no upload to this peer succeeds.
+        if self.own.uploads.went_on_since(drained_at) {
+            return Err(ClusterError::NotReady("a client has uploaded to this peer since it was drained"));
+        }
         let ordering = self.own.ordering.lock().await;
         if *self.own.drain.borrow() != Some(drain) {
             return Ok(()); // A newer order has replaced this one.
@@ -182,10 +186,9 @@ impl Drainer<'_> {
         Ok(())
     }
 
-    /// Before the peer leaves because it is stopping: moves its content to others, for up to this time.
+    /// After [`begin_to_leave`](super::OwnDrain::begin_to_leave): moves its content to others, for up to this time.
     pub(crate) async fn before_leaving(self, limit: Duration) {
         let drain = Drain { since: self.parts.clock.now().wall, removes: false, has_asked: false };
-        self.own.is_leaving.store(true, Ordering::Relaxed);
         self.host.announce().await;
         tracing::info!(?limit, "draining this peer before leaving the cluster");
         self.hand_over(drain, Some(limit), None).await;

@@ -187,13 +187,17 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     if no_wait || cannot_drain {
         return Ok(());
     }
-    match (human::left_behind(&wait_until_drained(client, peer, true).await?), before) {
+    let last = wait_until_drained(client, peer, true).await?;
+    match (human::left_behind(&last), before) {
         (Some(left), _) => eprintln!("warning: {name} has left the cluster, but {left}"),
-        (None, Ok(DrainProgress { answers: true, .. })) => {
+        (None, _) if last.answers => {
             eprintln!("{name} has left the cluster: its machine can be switched off");
             eprintln!(
                 "note: keys of IPNS names and the mutable file system of its node do not move: if it has any, keep its disk, or a backup of them"
             );
+        }
+        (None, Ok(DrainProgress { answers: true, .. })) => {
+            eprintln!("{name} has left the cluster without a report of its drain: keep its data until `health` is ok");
         }
         _ => eprintln!("{name} is not a member any more"),
     }

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, name_of, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Members as _, Pins as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _};
 use cluster_testkit::Chance;
 use cluster_testkit::net::Faults;
 use cluster_types::{DrainOrder, DrainState, Pin, PinOptions};
@@ -137,4 +137,40 @@ fn a_peer_that_trusts_nobody_still_hands_its_changes_over() {
     cluster.run(120);
 
     assert_eq!(state(&cluster, 0), DrainState::Draining);
+}
+
+/// The member that hangs delays the peer between its last measurement and its leaving.
+#[test]
+fn sim_a_peer_does_not_leave_right_after_an_upload_to_it() {
+    let mut have_left = 0;
+    for secs in (0..60).step_by(3) {
+        let cluster = Cluster::of(4, &Setup { raft: Some(founded_by(4)), ..setup(1, 1) });
+        let consensus = cluster.peers[2].consensus();
+        order(&cluster, 2, DrainOrder::Remove);
+        cluster.net.partition(&[&[0, 1, 2].map(|at| cluster.id(at)), &[cluster.id(3)]]);
+        cluster.run(secs);
+
+        let is_accepted = cluster.ask(2, |c| async move { c.note_upload(&cid(1), false) }).is_ok();
+        cluster.run(9);
+
+        assert!(!is_accepted || !consensus.has_left(&cluster.id(2)) && !cluster.is_removed(2), "after {secs} s");
+        cluster.run(120);
+        have_left += usize::from(cluster.is_removed(2));
+    }
+    assert_eq!(have_left, 20);
+}
+
+#[test]
+fn a_peer_that_leaves_because_it_stops_refuses_to_be_removed() {
+    let cluster = Cluster::of(2, &Setup { leaves: true, ..setup(1, 1) });
+
+    let ordered = cluster.ask(1, |c| async move {
+        let order = async {
+            tokio::task::yield_now().await;
+            c.drain(Some(DrainOrder::Remove)).await
+        };
+        futures::join!(cluster_component::component::Component::shutdown(&*c), order).1
+    });
+
+    assert!(ordered.is_err_and(|error| error.to_string().contains("is stopping")));
 }
