@@ -239,11 +239,20 @@ impl BackupComponent {
         let ports = (Arc::clone(clock), Arc::clone(entropy));
         let job = Job::new(locations.open(config)?, scratch.clone(), self.now(), ports, reports.clone());
         // The work comes first, because only it can end.
-        tokio::select! {
+        let done = tokio::select! {
             biased;
-            done = Box::pin(self.work(&job, config, history, task)) => done.map(|()| job.totals()),
+            done = Box::pin(self.work(&job, config, history, task)) => done,
             never = job.report_progress() => match never {},
+        };
+        // A restore never writes to the location.
+        let damaged = job.damaged_packs();
+        if matches!(task, Task::Ordered(BackupOrder::Restore(_), _))
+            && !damaged.is_empty()
+            && let Err(error) = history.change_suspects(|packs| packs.extend(damaged)).await
+        {
+            job.note(format!("the cluster cannot remember the damage: {error} (run `backup verify`)")).await;
         }
+        done.map(|()| job.totals())
     }
 
     async fn work(&self, job: &Job, config: &BackupConfig, history: &History<PeerMemory>, task: &Task) -> Result<()> {

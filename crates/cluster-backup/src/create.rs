@@ -71,6 +71,10 @@ pub(crate) async fn run(
     job.accept();
     let sequence = history.begin(&id, &survey, takes_over).await?;
     manifest::begin(&job.bucket, &id, sequence, history.me).await?;
+    let suspects = history.read().await?.suspects(&history.place);
+    for pack in &suspects {
+        retired::retire(&job.bucket, pack).await?;
+    }
     let is_ahead = |backup: &&Stored| backup.summary().started_at.saturating_since(job.started_at) > CLOCKS_DIFFER;
     if let Some(ahead) = survey.backups.last().filter(is_ahead) {
         job.note(format!("the previous backup, {}, is dated in the future: check the clocks of the peers", ahead.id))
@@ -137,6 +141,7 @@ pub(crate) async fn run(
         ..Manifest::default()
     };
     let backup = manifest::finish(&job.bucket, &id, manifest).await?;
+    history.change_suspects(|packs| packs.retain(|pack| !suspects.contains(pack))).await?;
     history.set_failure(Kind::Nodes, failure_of_nodes).await?;
     history.finish(&backup, sequence).await?;
     job.report(BackupReport::Backup(backup.clone())).await;

@@ -6,6 +6,7 @@
 //! backup/at/PLACE/plan         the schedule of a location, so that all members notice if its peer is gone
 //! backup/at/PLACE/checked      the result of the last check
 //! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
+//! backup/at/PLACE/suspect      the packs that a job has found damaged, and has not retired. The next backup does that
 //! backup/at/PLACE/failed/JOB   the error of the last job of a kind
 //! backup/restore               when a restore of everything began that has not ended
 //! backup/restorable            the pins without a copy whose content the backups have
@@ -21,6 +22,7 @@ use cluster_types::backup::{Backup, BackupState, Restorable};
 use cluster_types::{GoDuration, PeerId, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub(crate) const PREFIX: &str = "backup/";
 const MADE: &str = "backup/made/";
@@ -29,6 +31,9 @@ const RESTORE: &str = "backup/restore";
 
 /// The most backups of a location that are remembered. Each report of health reads them.
 const MADE_MAX: usize = 1_000;
+
+/// The most suspect packs of a location that are remembered. A check finds the others.
+const SUSPECTS_MAX: usize = 1_000;
 
 /// The most records in one change of the consensus.
 const EDITS_MAX: usize = 256;
@@ -165,6 +170,10 @@ impl Remembered {
         self.get(&key_at(place, "vanished")).unwrap_or_default()
     }
 
+    pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
+        self.get(&key_at(place, "suspect")).unwrap_or_default()
+    }
+
     pub(crate) fn failure(&self, place: &str, kind: Kind) -> Option<String> {
         self.get(&key_at(place, kind.name()))
     }
@@ -278,6 +287,13 @@ impl<M: Memory> History<M> {
         let mut checked = checked.clone();
         checked.damaged.drain(..checked.damaged.len().saturating_sub(MADE_MAX));
         self.change(vec![edit(key_at(&self.place, "checked"), Some(checked)), self.vanished(&survey.vanished)]).await
+    }
+
+    pub(crate) async fn change_suspects(&self, change: impl FnOnce(&mut BTreeSet<String>)) -> Result<()> {
+        let mut packs = self.read().await?.suspects(&self.place);
+        change(&mut packs);
+        let packs = Some(Vec::from_iter(packs.into_iter().take(SUSPECTS_MAX))).filter(|packs| !packs.is_empty());
+        self.change(vec![edit(key_at(&self.place, "suspect"), packs)]).await
     }
 
     pub(crate) async fn set_failure(&self, kind: Kind, error: Option<String>) -> Result<()> {

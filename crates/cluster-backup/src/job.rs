@@ -4,7 +4,7 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
-use crate::manifest;
+use crate::{manifest, pack};
 use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::RpcError;
 use cluster_types::backup::{BackupReport, BackupTotals};
@@ -121,6 +121,11 @@ impl Job {
             self.count(|totals| totals.objects_damaged += 1);
             self.report(BackupReport::Object { name, error: error.into() }).await;
         }
+    }
+
+    /// The names of the packs among them.
+    pub(crate) fn damaged_packs(&self) -> Vec<String> {
+        self.damaged.borrow().iter().filter_map(|path| pack::name_in(path)).map(str::to_owned).collect()
     }
 
     /// Reports a damaged or unreadable object, for a job that continues without it.

@@ -38,6 +38,11 @@ pub(crate) fn path(name: &str) -> String {
     format!("{FOLDER}/{name}{SUFFIX}")
 }
 
+/// The reverse of [`path`].
+pub(crate) fn name_in(path: &str) -> Option<&str> {
+    path.strip_prefix(FOLDER)?.strip_prefix('/')?.strip_suffix(SUFFIX)
+}
+
 /// A name is never used twice: it has the ID of the job that wrote the pack.
 pub(crate) fn name(job: &str, number: u64) -> String {
     format!("{job}-{number:06}")

@@ -2,6 +2,7 @@
 //! and a recent check.
 
 use crate::history::{Kind, Plan, Remembered};
+use crate::pack;
 use cluster_types::Timestamp;
 use cluster_types::store::{StoredValue, Table};
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,7 @@ impl Inherited {
 /// A last backup in the future means that a clock is or was wrong.
 pub(crate) fn is_due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> bool {
     remembered.checked(place).is_some_and(|checked| checked.must_heal)
+        || !remembered.suspects(place).is_empty()
         || remembered.last_finished(place).is_none_or(|(last, _)| distance(last, now) >= interval)
 }
 
@@ -75,6 +77,10 @@ fn problems_at(remembered: &Remembered, place: &str, now: Timestamp) -> Vec<Stri
             "the backups are damaged, such as {id} (run `ipfs-cluster-ctl backup create`, and then `backup verify`. If that one stays \
              damaged, restore what you need from it, delete its folder, and run `backup create --take-over`)"
         ));
+    }
+    if let Some(name) = remembered.suspects(place).first() {
+        let advice = "run `ipfs-cluster-ctl backup create`, which uploads their blocks again, and then `backup verify`";
+        all.push(format!("CAR files of the backups are damaged, such as {} ({advice})", pack::path(name)));
     }
     if let Some(plan) = remembered.plan(place) {
         all.extend(lateness(&plan, last.map(|(started_at, _)| started_at), now));

@@ -32,18 +32,23 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     for (id, _) in &survey.vanished {
         job.object_damaged(manifest::path(id, MANIFEST), "is missing").await;
     }
-    let before = history.read().await?.checked(&history.place).unwrap_or_default();
+    let remembered = history.read().await?;
+    let before = remembered.checked(&history.place).unwrap_or_default();
+    let suspects = remembered.suspects(&history.place);
     let retired = retired::list(&job.bucket).await?;
     let packs = list_packs(job).await?;
     let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
     let is_last = due.last() == packs.keys().next_back();
-    let (catalog, damaged) = check_packs(job, packs, |name| due.contains(name) || retired.contains_key(name)).await?;
+    let is_due = |name: &String| due.contains(name) || retired.contains_key(name) || suspects.contains(name);
+    let (catalog, damaged) = check_packs(job, packs, is_due).await?;
     let mut must_heal = before.must_heal;
-    // Another cluster's location is only read.
-    for name in damaged.iter().filter(|name| survey.is_ours && !retired.contains_key(*name)) {
-        match retired::retire(&job.bucket, name).await {
-            Ok(()) => must_heal = true,
-            Err(error) => job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await,
+    let mut unretired = Vec::new();
+    for name in damaged.into_iter().filter(|name| !retired.contains_key(name)) {
+        // Another cluster's location is only read.
+        if survey.is_ours && retired::retire(&job.bucket, &name).await.is_ok() {
+            must_heal = true;
+        } else {
+            unretired.push(name);
         }
     }
     let checked = Checked {
@@ -52,7 +57,8 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
         must_heal,
     };
-    if let Err(error) = history.set_checked(&checked, &survey).await {
+    let replace = |packs: &mut BTreeSet<String>| *packs = (&*packs - &suspects).into_iter().chain(unretired).collect();
+    if let Err(error) = history.change_suspects(replace).await.and(history.set_checked(&checked, &survey).await) {
         job.note(format!("the cluster cannot remember this check: {error}")).await;
     }
     Ok(())

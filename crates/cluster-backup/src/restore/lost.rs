@@ -48,8 +48,10 @@ pub(crate) async fn run(
         while walk.next_placed().await?.is_some() {}
         match walk.lack() {
             Some(_) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {
-                if !is_dry_run && !restorer.saved_versions(&pin)?.is_empty() {
-                    restorer.refill(pin, true).await?;
+                match restorer.saved_versions(&pin)?.is_empty() {
+                    true => {}
+                    false if is_dry_run => job.note(format!("would restore what {} replaces", pin.cid)).await,
+                    false => restorer.refill(pin, true).await?,
                 }
             }
             Some(lack) => job.pin_failed(&pin, format!("the backups lack its content: {lack}")).await,

@@ -127,3 +127,21 @@ fn edits(saved: Records, names: &BTreeSet<String>) -> RecordEdits {
     edits.sort_by_key(|(key, _)| (key == HAS_USERS, key.ends_with("/id")));
     edits
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_that_was_interrupted_after_its_last_user_still_requires_logins() {
+        let edits =
+            Account::add("ada", serde_json::from_str(r#"{"role": "admin", "tenant": false}"#).unwrap(), "hash", "id");
+        let saved = Records::from_iter(edits.into_iter().filter_map(|(key, value)| Some((key, value?))));
+        let mut existing = saved.clone();
+        assert_eq!(missing_names(&saved, &existing), None);
+
+        existing.remove(HAS_USERS);
+
+        assert_eq!(missing_names(&saved, &existing), Some(BTreeSet::new()));
+    }
+}

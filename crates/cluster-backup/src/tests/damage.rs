@@ -300,3 +300,17 @@ async fn blocks_that_arrive_later_hide_no_loss_of_an_incomplete_pin() {
 
     assert_eq!(world.verify().await.1, [Damaged, Damaged]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn damage_that_was_found_before_a_takeover_is_healed_by_it() {
+    let world = backed_up().await.stranger();
+    for name in world.names(pack::FOLDER).await {
+        world.change(&name, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    }
+    assert_eq!((world.verify().await.1, world.names("retired").await), (vec![Damaged], vec![]));
+
+    world.take_over().await.unwrap();
+
+    assert_eq!((world.read_back().await, world.verify().await.1), (2, vec![Complete, Complete]));
+    assert_eq!(world.problems().await, [""; 0]);
+}

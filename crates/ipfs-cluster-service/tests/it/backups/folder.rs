@@ -223,12 +223,7 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
     second.compare(&files);
     second.compare(&replaced);
 
-    for pack in fs::read_dir(folder.path().join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
-        let mut bytes = fs::read(&pack).expect("read");
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
-        fs::write(pack, bytes).expect("written");
-    }
+    damage_packs(folder.path());
     second.ctl(3, &format!("backup restore {UNKNOWN}"));
     fs::remove_dir_all(folder.path().join("packs")).expect("removed");
     second.ctl(3, &format!("backup restore {UNKNOWN}"));
@@ -264,4 +259,32 @@ fn proc_an_expired_pin_returns_if_it_is_asked_for() {
 
     assert!(cluster.ctl(0, "pin ls").contains("Exp: ∞"));
     cluster.compare(&files);
+}
+
+#[test]
+fn proc_the_next_backup_does_not_rely_on_a_car_file_that_a_restore_has_found_damaged() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = old.add(1, 600_000, "--name=file");
+    old.totals("create");
+    old.ctl(0, &format!("pin rm {}", cid_of(&files)));
+    damage_packs(folder.path());
+
+    old.ctl(3, "backup restore");
+    until(&old.peers[0], &["health"], |health| health.contains("CAR files of the backups are damaged"));
+    old.add(1, 600_000, "--name=file");
+    old.totals("create");
+
+    let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    new.ctl(0, "backup restore");
+    new.compare(&files);
+}
+
+fn damage_packs(location: &Path) {
+    for pack in fs::read_dir(location.join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
+        let mut bytes = fs::read(&pack).expect("read");
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(pack, bytes).expect("written");
+    }
 }
