@@ -31,14 +31,15 @@ pub(super) struct Loss {
 }
 
 impl MainCluster {
-    /// `is_member`: the pins of the peer include those for every peer, and those that
-    /// can have moved away from it before their new holders had them.
+    /// `is_member`: the pins of the peer include those for every peer. They include those that can have moved away from it before
+    /// their new holders had them, also if it has left without saying that it was drained.
     pub(super) async fn loss_without(&self, peer: PeerId, is_member: bool) -> Result<Loss, ClusterError> {
         let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
         let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
         let can_keep = is_member && self.roster.voters().await?.contains(&peer);
         let mut doubts = Vec::from_iter((is_member && self.lacks_pinset()).then(|| UNCOUNTED.to_owned()));
-        if placements.is_empty() && !can_keep {
+        let is_undrained = can_keep || self.roster.has_left(&peer).await? && !self.roster.has_said_drained(&peer);
+        if placements.is_empty() && !is_undrained {
             return Ok(Loss { only_copies: 0, doubts });
         }
         let mut facts = self.roster.facts_of_present().await?;
@@ -49,7 +50,9 @@ impl MainCluster {
         let mut is_any_lacking = self.state.placements()?.keys().any(|at| facts.copies(at) == 0);
         let mut pages = Arc::clone(&self.state).list();
         while let Some(mut page) = pages.try_next().await? {
-            page.retain(|pin| Placement::of(pin).is_some_and(|at| (can_keep || is_its(&at)) && facts.copies(&at) > 0));
+            page.retain(|pin| {
+                Placement::of(pin).is_some_and(|at| (is_undrained || is_its(&at)) && facts.copies(&at) > 0)
+            });
             let mut page = self.census.lacking_at_first_holder(&facts, page).await;
             is_any_lacking |= !page.is_empty();
             let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;

@@ -282,8 +282,12 @@ impl Roster {
         if self.consensus.leadership() != Leadership::EveryPeer {
             return !members.contains(peer);
         }
-        let last_ping = || self.monitor.latest_for("ping", peer);
-        self.consensus.has_left(peer) || last_ping().is_some_and(|ping| PingNotes::of(&ping.value).left)
+        self.consensus.has_left(peer) || self.has_said_drained(peer)
+    }
+
+    /// Whether the last ping of a peer says that it has left after a drain.
+    pub(crate) fn has_said_drained(&self, peer: &PeerId) -> bool {
+        self.monitor.latest_for("ping", peer).is_some_and(|ping| PingNotes::of(&ping.value).left)
     }
 
     /// The name of a peer, from its latest ping or its row. Empty if it is not known.

@@ -179,6 +179,13 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
                 return Err(Failure::local("removing the peer", reason));
             }
             eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
+        } else if gone.state == DrainState::Drained && gone.only_copies > 0 && !force {
+            let reason = format!(
+                "{name} is not a member, but can have the content of {} without a copy: keep its data, and start it with `up --join \
+                 ADDRESS`. If that is lost, pass --force",
+                human::count(gone.only_copies, "pin")
+            );
+            return Err(Failure::local("removing the peer", reason));
         } else if !confirm(name, gone, force)? {
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }

@@ -174,3 +174,18 @@ fn a_peer_that_leaves_because_it_stops_refuses_to_be_removed() {
 
     assert!(ordered.is_err_and(|error| error.to_string().contains("is stopping")));
 }
+
+#[test]
+fn the_only_copy_at_a_peer_that_has_left_undrained_is_counted() {
+    let mut cluster = Cluster::of(2, &Setup { leaves: true, ..setup(1, 1) });
+    let (gone, consensus) = (cluster.id(1), cluster.peers[0].consensus());
+    cluster.pin_at(0, 1, gone);
+    cluster.run(30);
+    cluster.peers[0].daemon.world().unpinnable.insert(cid(1), "not found".into());
+
+    cluster.change(1, Peer::stop);
+    cluster.run(5);
+
+    let progress = cluster.ask(0, move |c| async move { c.peer_drain(gone, None).await }).expect("asked");
+    assert_eq!((consensus.has_left(&gone), progress.only_copies), (true, 1));
+}
