@@ -133,15 +133,19 @@ impl BackupComponent {
     /// A folder in the file of one peer is another location than the same path at another peer.
     pub(crate) fn history(&self, config: &BackupConfig) -> History<PeerMemory> {
         let me = self.parts.rpc.me();
-        let host = match config.parsed_location() {
-            Some(Location::Folder(_)) if self.parts.settings.is_set(SETTING) => String::new(),
-            Some(Location::Folder(_)) => me.to_string(),
-            _ => config.endpoint.trim_end_matches('/').to_owned(),
+        let place_at = |host: &str| {
+            let name = format!("{host} {}", config.location.trim_end_matches('/'));
+            hex::encode(&digest(&SHA256, name.as_bytes()).as_ref()[..8])
         };
-        let name = format!("{host} {}", config.location.trim_end_matches('/'));
-        let place = hex::encode(&digest(&SHA256, name.as_bytes()).as_ref()[..8]);
+        let (place, former) = match config.parsed_location() {
+            Some(Location::Folder(_)) if self.parts.settings.is_set(SETTING) => {
+                (place_at(""), Some(place_at(&me.to_string())))
+            }
+            Some(Location::Folder(_)) => (place_at(&me.to_string()), Some(place_at(""))),
+            _ => (place_at(config.endpoint.trim_end_matches('/')), None),
+        };
         let inherited = self.inherited_for(config).and_then(|it| it.last_backup);
-        History { memory: self.memory.clone(), me, place, inherited }
+        History { memory: self.memory.clone(), me, place, former, inherited }
     }
 
     fn inherited_for(&self, config: &BackupConfig) -> Option<&Inherited> {
@@ -238,20 +242,33 @@ impl BackupComponent {
         let Parts { locations, scratch, clock, entropy, .. } = &self.parts;
         let ports = (Arc::clone(clock), Arc::clone(entropy));
         let job = Job::new(locations.open(config)?, scratch.clone(), self.now(), ports, reports.clone());
+        let work = Box::pin(self.work(&job, config, history, task));
+        // A verification knows which packs are retired already, and notes the others itself.
+        let is_restore = matches!(task, Task::Ordered(BackupOrder::Restore(_), _));
+        let note_damage = async || {
+            let damaged = job.damaged_packs();
+            if is_restore
+                && !damaged.is_empty()
+                && let Err(error) = history.change_suspects(|packs| packs.extend(damaged)).await
+            {
+                job.note(format!("the cluster cannot remember the damage: {error} (run `backup verify`)")).await;
+            }
+        };
+        // At once, because the operator can cancel the job at the first sight of it.
+        let watch_damage = async {
+            loop {
+                job.found_damage.notified().await;
+                note_damage().await;
+            }
+        };
         // The work comes first, because only it can end.
         let done = tokio::select! {
             biased;
-            done = Box::pin(self.work(&job, config, history, task)) => done,
+            done = work => done,
             never = job.report_progress() => match never {},
+            never = watch_damage => never,
         };
-        // A restore never writes to the location.
-        let damaged = job.damaged_packs();
-        if matches!(task, Task::Ordered(BackupOrder::Restore(_), _))
-            && !damaged.is_empty()
-            && let Err(error) = history.change_suspects(|packs| packs.extend(damaged)).await
-        {
-            job.note(format!("the cluster cannot remember the damage: {error} (run `backup verify`)")).await;
-        }
+        note_damage().await;
         done.map(|()| job.totals())
     }
 
@@ -323,10 +340,13 @@ impl BackupComponent {
         // A peer that is still receiving the pinset, or is cut off, would save a part of it as the whole.
         rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
         rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
-        if history.inherited.is_some() || history.read().await?.last_finished(&history.place).is_some() {
+        let remembered = history.read().await?;
+        let has_finished = history.own_places(&remembered).iter().any(|at| remembered.last_finished(at).is_some());
+        if history.inherited.is_some() || has_finished {
             location::check_is_mounted(config)?;
         }
         let members = Members::new(rpc.clone(), job).with_settings(self.parts.settings.clone());
+        let members = if self.parts.is_follower { members.of_follower() } else { members };
         let backup = create::run(job, history, &members, options).await?;
         tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
         Ok(())
@@ -376,12 +396,12 @@ impl Backups for BackupComponent {
         let config = self.config.get();
         let history = self.history(&config);
         let remembered = history.read().await?;
-        let own = (!config.location.is_empty()).then_some(history.place.as_str());
-        let mut problems = status::problems(&remembered, own, self.now());
+        let own = if config.location.is_empty() { Vec::new() } else { history.own_places(&remembered) };
+        let mut problems = status::problems(&remembered, &own, self.now());
         problems
             .extend(self.inherited_for(&config).into_iter().flat_map(|it| it.problems(&remembered, &history.place)));
         // Setting any key at a peer without a location sets that for all.
-        if self.has_own_schedule && own.is_none() {
+        if self.has_own_schedule && own.is_empty() {
             problems.push(format!(
                 "the settings of the cluster have no backup location, and so end the backups in the configuration of {}: run \
                  `ipfs-cluster-ctl config set backup.location LOCATION backup.interval 24h`, or `config unset backup.location`",

@@ -13,7 +13,7 @@ use crate::nodes::{self, Gathered, SavedFiles};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::partial::Absent;
 use crate::retired;
-use crate::source::Source;
+use crate::source::{OF_FOLLOWER, Source};
 use crate::table::Table;
 use crate::versions::{Versions, lacks_both};
 use crate::walk::Walk;
@@ -21,7 +21,7 @@ use cluster_types::backup::{Backup, BackupOptions, BackupReport};
 use cluster_types::{Cid, PeerId, Pin, PinType, StateEntry};
 use futures::{TryStreamExt, stream};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 use std::time::Duration;
@@ -71,10 +71,7 @@ pub(crate) async fn run(
     job.accept();
     let sequence = history.begin(&id, &survey, takes_over).await?;
     manifest::begin(&job.bucket, &id, sequence, history.me).await?;
-    let suspects = history.read().await?.suspects(&history.place);
-    for pack in &suspects {
-        retired::retire(&job.bucket, pack).await?;
-    }
+    let suspects = retire_suspects(job, history).await?;
     let is_ahead = |backup: &&Stored| backup.summary().started_at.saturating_since(job.started_at) > CLOCKS_DIFFER;
     if let Some(ahead) = survey.backups.last().filter(is_ahead) {
         job.note(format!("the previous backup, {}, is dated in the future: check the clocks of the peers", ahead.id))
@@ -84,6 +81,9 @@ pub(crate) async fn run(
     let pins = read_pins(job, source, &mut listed).await?;
     let records = Spool::new(job)?;
     let mut saved = source.records(job.bucket.key.is_some()).await?;
+    if saved.contains_key(OF_FOLLOWER) {
+        job.note("a follower does not know the users and the settings of its cluster, so this backup has none").await;
+    }
     // So the list always exists, and a restore can tell a cluster without users from a list that is lost.
     saved.insert(format!("{}id", history::PREFIX), id.clone().into_bytes());
     saved.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
@@ -146,6 +146,18 @@ pub(crate) async fn run(
     history.finish(&backup, sequence).await?;
     job.report(BackupReport::Backup(backup.clone())).await;
     Ok(backup)
+}
+
+/// Returns the suspect packs of all places. The location need not have them.
+async fn retire_suspects(job: &Job, history: &History<impl Memory>) -> Result<BTreeSet<String>> {
+    let suspects = history.read().await?.all_suspects();
+    if !suspects.is_empty() {
+        let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
+        for name in suspects.iter().filter(|name| packs.contains_key(*name) && !retired.contains_key(*name)) {
+            retired::retire(&job.bucket, name).await?;
+        }
+    }
+    Ok(suspects)
 }
 
 /// Returns the pins that were not `listed` before: all except the roots of sharded content, and these roots.

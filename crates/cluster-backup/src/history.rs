@@ -6,13 +6,13 @@
 //! backup/at/PLACE/plan         the schedule of a location, so that all members notice if its peer is gone
 //! backup/at/PLACE/checked      the result of the last check
 //! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
-//! backup/at/PLACE/suspect      the packs that a job has found damaged, and has not retired. The next backup does that
+//! backup/at/PLACE/suspect      the packs that jobs have found damaged since the last backup. The next one retires them
 //! backup/at/PLACE/failed/JOB   the error of the last job of a kind
 //! backup/restore               when a restore of everything began that has not ended
 //! backup/restorable            the pins without a copy whose content the backups have
 //! ```
 //!
-//! All values are JSON. PLACE is a hash that stands for a location.
+//! All values are JSON. PLACE is a hash of how a peer reaches a location. If that changes, the first backup carries the records over.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -51,6 +51,8 @@ pub(crate) struct History<M> {
     pub(crate) memory: M,
     pub(crate) me: PeerId,
     pub(crate) place: String,
+    /// Another one under which this peer can have known the same location.
+    pub(crate) former: Option<String>,
     /// When the last backup of version 1 began that this peer has made there.
     pub(crate) inherited: Option<Timestamp>,
 }
@@ -89,8 +91,6 @@ pub(crate) struct Checked {
     pub(crate) after: String,
     /// When the last round ended.
     pub(crate) completed_at: Option<Timestamp>,
-    /// Whether a pack was retired, and no backup has begun since.
-    pub(crate) must_heal: bool,
 }
 
 /// The kinds of jobs whose failure is remembered.
@@ -111,6 +111,8 @@ pub(crate) struct Survey {
     pub(crate) vanished: Vec<(String, u64)>,
     pub(crate) is_ours: bool,
     next_sequence: u64,
+    /// The places under which the records know this location, that of this peer first.
+    places: Vec<String>,
 }
 
 impl Made {
@@ -174,6 +176,14 @@ impl Remembered {
         self.get(&key_at(place, "suspect")).unwrap_or_default()
     }
 
+    /// Those of all places. No two locations have packs with the same name, unless one is a copy.
+    pub(crate) fn all_suspects(&self) -> BTreeSet<String> {
+        self.below::<Vec<String>>(AT)
+            .filter(|(key, _)| key.ends_with("/suspect"))
+            .flat_map(|(_, packs)| packs)
+            .collect()
+    }
+
     pub(crate) fn failure(&self, place: &str, kind: Kind) -> Option<String> {
         self.get(&key_at(place, kind.name()))
     }
@@ -204,6 +214,12 @@ impl<M: Memory> History<M> {
         self.memory.read().await.map(Remembered)
     }
 
+    /// The place of this peer, and the former one until a backup has carried its records over.
+    pub(crate) fn own_places(&self, remembered: &Remembered) -> Vec<String> {
+        let former = self.former.clone().filter(|_| remembered.last_finished(&self.place).is_none());
+        [self.place.clone()].into_iter().chain(former).collect()
+    }
+
     /// Lists the backups. A job writes its record before its first object and after its manifest, and removes it before them. So
     /// one that runs meanwhile looks neither foreign nor vanished.
     pub(crate) async fn survey(&self, bucket: &Bucket) -> Result<Survey> {
@@ -212,11 +228,16 @@ impl<M: Memory> History<M> {
         let after = self.read().await?;
         let is_known = |id: &str| after.keys_of(id).next().is_some();
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
-        let vanished = before
-            .made(&self.place)
-            .into_iter()
-            .filter(|(id, made)| made.pins_incomplete.is_some() && is_known(id) && !is_listed(id));
-        let vanished = Vec::from_iter(vanished.map(|(id, made)| (id.to_owned(), made.sequence)));
+        let mut places = self.own_places(&after);
+        if let Some(latest) = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id)) {
+            let others =
+                Vec::from_iter(after.keys_of(&latest.id).filter_map(|key| Some(key.rsplit_once('/')?.1.into())));
+            places.extend(if others.contains(&self.place) { Vec::new() } else { others });
+        }
+        let made = places.iter().flat_map(|place| before.made(place));
+        let vanished = made.filter(|(id, made)| made.pins_incomplete.is_some() && is_known(id) && !is_listed(id));
+        let vanished = BTreeSet::from_iter(vanished.map(|(id, made)| (made.sequence, id)));
+        let vanished = Vec::from_iter(vanished.into_iter().map(|(sequence, id)| (id.to_owned(), sequence)));
         for backup in backups.iter_mut().filter(|backup| vanished.iter().any(|(id, _)| *id == backup.id)) {
             backup.manifest = Some(Err(Flaw::Missing));
         }
@@ -230,9 +251,9 @@ impl<M: Memory> History<M> {
                     || backups.iter().any(|backup| is_inherited(backup) || is_known(&backup.id))
             }
         };
-        let remembered = after.made(&self.place).last().map(|(_, made)| made.sequence);
+        let remembered = places.iter().flat_map(|place| after.made(place)).map(|(_, made)| made.sequence).max();
         let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
-        Ok(Survey { backups, vanished, is_ours, next_sequence })
+        Ok(Survey { backups, vanished, is_ours, next_sequence, places })
     }
 
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
@@ -244,6 +265,9 @@ impl<M: Memory> History<M> {
         }
         let mut edits = vec![edit(self.key_of(id), Some(made))];
         let remembered = self.read().await?;
+        for (id, made) in survey.places[1..].iter().flat_map(|place| remembered.made(place)) {
+            edits.extend(made.pins_incomplete.is_some().then(|| edit(self.key_of(id), Some(made))));
+        }
         if takes_over || remembered.last_finished(&self.place).is_none() {
             for backup in survey.backups.iter().rev().take(MADE_MAX) {
                 let found = backup.intact_manifest().map(|it| Made::finished(&backup.summary(), it.sequence));
@@ -251,8 +275,10 @@ impl<M: Memory> History<M> {
             }
         }
         edits.push(self.vanished(if takes_over { &[] } else { &survey.vanished }));
-        let checked = remembered.checked(&self.place);
-        edits.push(edit(key_at(&self.place, "checked"), checked.map(|it| Checked { must_heal: false, ..it })));
+        let checked = survey.places.iter().find_map(|place| remembered.checked(place));
+        edits.push(edit(key_at(&self.place, "checked"), checked));
+        let suspects = survey.places.iter().flat_map(|place| remembered.suspects(place));
+        edits.push(self.suspects(suspects.collect()));
         self.change(edits).await.map(|()| survey.next_sequence)
     }
 
@@ -292,8 +318,7 @@ impl<M: Memory> History<M> {
     pub(crate) async fn change_suspects(&self, change: impl FnOnce(&mut BTreeSet<String>)) -> Result<()> {
         let mut packs = self.read().await?.suspects(&self.place);
         change(&mut packs);
-        let packs = Some(Vec::from_iter(packs.into_iter().take(SUSPECTS_MAX))).filter(|packs| !packs.is_empty());
-        self.change(vec![edit(key_at(&self.place, "suspect"), packs)]).await
+        self.change(vec![self.suspects(packs)]).await
     }
 
     pub(crate) async fn set_failure(&self, kind: Kind, error: Option<String>) -> Result<()> {
@@ -314,6 +339,11 @@ impl<M: Memory> History<M> {
 
     fn key_of(&self, id: &str) -> String {
         format!("{MADE}{id}/{}", self.place)
+    }
+
+    fn suspects(&self, packs: BTreeSet<String>) -> (String, Option<Vec<u8>>) {
+        let packs = Vec::from_iter(packs.into_iter().take(SUSPECTS_MAX));
+        edit(key_at(&self.place, "suspect"), Some(packs).filter(|packs| !packs.is_empty()))
     }
 
     fn vanished(&self, all: &[(String, u64)]) -> (String, Option<Vec<u8>>) {

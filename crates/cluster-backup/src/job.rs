@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 /// These lines also keep proxies from closing the connection.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
@@ -37,6 +37,7 @@ pub(crate) struct Job {
     expected_pins: Cell<u64>,
     /// The objects that were reported.
     damaged: RefCell<BTreeSet<String>>,
+    pub(crate) found_damage: Notify,
 }
 
 impl Job {
@@ -58,6 +59,7 @@ impl Job {
             totals: Cell::default(),
             expected_pins: Cell::default(),
             damaged: RefCell::default(),
+            found_damage: Notify::new(),
         }
     }
 
@@ -119,6 +121,7 @@ impl Job {
     pub(crate) async fn object_damaged(&self, name: String, error: impl Into<String>) {
         if self.damaged.borrow_mut().insert(name.clone()) {
             self.count(|totals| totals.objects_damaged += 1);
+            self.found_damage.notify_one();
             self.report(BackupReport::Object { name, error: error.into() }).await;
         }
     }

@@ -34,6 +34,9 @@ const FETCHED_AT_ONCE: usize = 8;
 pub(crate) const NODE_READ_WITHIN: Duration = Duration::from_secs(20);
 const NODE_WITHIN: Duration = Duration::from_secs(30);
 
+/// The key of a record in the backups of a follower. Its cluster can have users that it does not know.
+pub(crate) const OF_FOLLOWER: &str = "backup/of-follower";
+
 pub(crate) trait Source {
     fn export(&self) -> PageStream<StateEntry, RpcError>;
 
@@ -73,6 +76,7 @@ pub(crate) struct Members {
     clock: Arc<dyn Clock>,
     /// Knows which settings have secrets. By default, all do.
     settings: Settings,
+    is_follower: bool,
     /// A holder checks a copy once for this number.
     occasion: u64,
     /// Peers that have failed are asked last.
@@ -98,11 +102,22 @@ impl Found {
 impl Members {
     pub(crate) fn new(rpc: Rpc, job: &Job) -> Self {
         let occasion = job.started_at.unix_nanos().cast_unsigned();
-        Self { rpc, clock: Arc::clone(&job.clock), settings: Settings::default(), occasion, failed: RefCell::default() }
+        Self {
+            rpc,
+            clock: Arc::clone(&job.clock),
+            settings: Settings::default(),
+            is_follower: false,
+            occasion,
+            failed: RefCell::default(),
+        }
     }
 
     pub(crate) fn with_settings(self, settings: Settings) -> Self {
         Self { settings, ..self }
+    }
+
+    pub(crate) fn of_follower(self) -> Self {
+        Self { is_follower: true, ..self }
     }
 
     /// Those of these blocks that a member has. Nothing is fetched, and a peer that has failed is not asked again.
@@ -176,6 +191,7 @@ impl Source for Members {
         let mut records = self.rpc.call::<Accounts::Records>(Target::Local, String::new()).await?;
         let is_secret = |key: &str| key.starts_with(Settings::PREFIX) && !self.settings.is_public(key);
         records.retain(|key, _| !key.starts_with(history::PREFIX) && (with_secrets || !is_secret(key)));
+        records.extend(self.is_follower.then(|| (OF_FOLLOWER.to_owned(), Vec::new())));
         Ok(records)
     }
 

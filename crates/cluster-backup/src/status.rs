@@ -38,17 +38,16 @@ impl Inherited {
 
 /// A last backup in the future means that a clock is or was wrong.
 pub(crate) fn is_due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> bool {
-    remembered.checked(place).is_some_and(|checked| checked.must_heal)
-        || !remembered.suspects(place).is_empty()
+    !remembered.suspects(place).is_empty()
         || remembered.last_finished(place).is_none_or(|(last, _)| distance(last, now) >= interval)
 }
 
 /// The problems of all scheduled locations, and of the peer's `own`.
-pub(crate) fn problems(remembered: &Remembered, own: Option<&str>, now: Timestamp) -> Vec<String> {
-    let places = BTreeSet::from_iter(remembered.plans().map(|(place, _)| place).chain(own));
+pub(crate) fn problems(remembered: &Remembered, own: &[String], now: Timestamp) -> Vec<String> {
+    let places = BTreeSet::from_iter(remembered.plans().map(|(place, _)| place).chain(own.iter().map(String::as_str)));
     let restore = remembered.restore().map(|begun| {
         format!(
-            "the restore from a backup that began at {} has not finished: wait for it, or run `ipfs-cluster-ctl backup restore` \
+            "the restore from a backup that began at {} has not finished, or pins have failed in it: wait for it, or run `ipfs-cluster-ctl backup restore` \
              again. `backup create` accepts the cluster as it is",
             begun.trunc_secs()
         )
@@ -77,8 +76,7 @@ fn problems_at(remembered: &Remembered, place: &str, now: Timestamp) -> Vec<Stri
             "the backups are damaged, such as {id} (run `ipfs-cluster-ctl backup create`, and then `backup verify`. If that one stays \
              damaged, restore what you need from it, delete its folder, and run `backup create --take-over`)"
         ));
-    }
-    if let Some(name) = remembered.suspects(place).first() {
+    } else if let Some(name) = remembered.suspects(place).first() {
         let advice = "run `ipfs-cluster-ctl backup create`, which uploads their blocks again, and then `backup verify`";
         all.push(format!("CAR files of the backups are damaged, such as {} ({advice})", pack::path(name)));
     }

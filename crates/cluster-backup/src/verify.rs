@@ -40,24 +40,28 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
     let is_last = due.last() == packs.keys().next_back();
     let is_due = |name: &String| due.contains(name) || retired.contains_key(name) || suspects.contains(name);
-    let (catalog, damaged) = check_packs(job, packs, is_due).await?;
-    let mut must_heal = before.must_heal;
-    let mut unretired = Vec::new();
-    for name in damaged.into_iter().filter(|name| !retired.contains_key(name)) {
-        // Another cluster's location is only read.
-        if survey.is_ours && retired::retire(&job.bucket, &name).await.is_ok() {
-            must_heal = true;
-        } else {
-            unretired.push(name);
+    // At once, because the operator can cancel the job at the first sight of damage.
+    let distrust = async |name: &String| {
+        if retired.contains_key(name) {
+            return;
         }
-    }
+        let noted = history.change_suspects(|packs| packs.extend([name.clone()])).await;
+        // Another cluster's location is only read.
+        let is_retired = survey.is_ours && retired::retire(&job.bucket, name).await.is_ok();
+        if let Some(error) = noted.err().filter(|_| !is_retired) {
+            job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await;
+        }
+    };
+    let (catalog, damaged) = check_packs(job, packs, is_due, distrust).await?;
     let checked = Checked {
         damaged: check_backups(job, &catalog, &survey.backups).await?,
         after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
-        must_heal,
     };
-    let replace = |packs: &mut BTreeSet<String>| *packs = (&*packs - &suspects).into_iter().chain(unretired).collect();
+    let cleared = &suspects - &damaged;
+    // Two checks of packs can have written at the same time.
+    let found = damaged.into_iter().filter(|name| !retired.contains_key(name));
+    let replace = |packs: &mut BTreeSet<String>| *packs = (&*packs - &cleared).into_iter().chain(found).collect();
     if let Err(error) = history.change_suspects(replace).await.and(history.set_checked(&checked, &survey).await) {
         job.note(format!("the cluster cannot remember this check: {error}")).await;
     }
@@ -110,7 +114,8 @@ async fn check_packs(
     job: &Job,
     packs: BTreeMap<String, Listed>,
     is_due: impl Fn(&String) -> bool,
-) -> Result<(Catalog, Vec<String>)> {
+    distrust: impl AsyncFn(&String),
+) -> Result<(Catalog, BTreeSet<String>)> {
     let catalog = Catalog::empty(job)?;
     let check = async |(name, listed): (String, Listed)| {
         let index = if is_due(&name) { None } else { catalog::read_index(job, &name).await? };
@@ -118,13 +123,16 @@ async fn check_packs(
             Some(entries) => (entries, true),
             None => {
                 let checked = check_pack(job, &name).await?;
+                if !checked.1 {
+                    distrust(&name).await;
+                }
                 job.count(|totals| totals.bytes += checked.0.iter().map(|entry| u64::from(entry.length)).sum::<u64>());
                 checked
             }
         };
         Ok::<_, Error>((name, listed, checked))
     };
-    let mut damaged = Vec::new();
+    let mut damaged = BTreeSet::new();
     let mut checked = stream::iter(packs).map(check).buffered(PACKS_AT_ONCE);
     while let Some((name, listed, (good, is_whole))) = checked.try_next().await? {
         damaged.extend((!is_whole).then(|| name.clone()));

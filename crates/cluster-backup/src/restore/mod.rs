@@ -56,7 +56,7 @@ pub(crate) async fn run(
     if !is_search(order) {
         node::announce(job, &survey.backups, later).await?;
     }
-    if is_remembered {
+    if is_remembered && job.totals().pins_failed == 0 {
         history.set_restore(None).await?;
     }
     Ok(())

@@ -6,6 +6,7 @@ use crate::config::SETTING;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::manifest::{RECORDS, Stored};
+use crate::source::OF_FOLLOWER;
 use cluster_component::config::Settings;
 use cluster_component::rpc::{Accounts, Rpc, Target};
 use cluster_types::StateEntry;
@@ -25,7 +26,8 @@ pub(super) async fn restore(
     (order, options): (&RestoreOrder, BackupOptions),
     is_search: bool,
 ) -> Result<()> {
-    if is_search && !order.adds_users {
+    let wants_users = !is_search || order.adds_users;
+    if !wants_users {
         note_if_open(job, rpc, backup).await?;
         if !options.adds_settings {
             return Ok(());
@@ -37,6 +39,9 @@ pub(super) async fn restore(
                      admin with `ipfs-cluster-ctl user add`, or restore an earlier backup";
         return if existing.contains_key(HAS_USERS) { Ok(()) } else { Err(Error::Invalid(error.into())) };
     };
+    if saved.contains_key(OF_FOLLOWER) && wants_users {
+        note_if_open(job, rpc, backup).await?;
+    }
     let mut settings = missing_settings(&saved, &existing);
     if !settings.is_empty() {
         let count = settings.len();
@@ -44,8 +49,7 @@ pub(super) async fn restore(
         job.note(format!("settings and denylist entries of the backup that the cluster lacks: {count}{advice}")).await;
     }
     settings.retain(|_| options.adds_settings);
-    let users =
-        if is_search && !order.adds_users { Vec::new() } else { missing_users(job, saved, &existing, order).await };
+    let users = if wants_users { missing_users(job, saved, &existing, order).await } else { Vec::new() };
     for edits in [users, settings].concat().chunks(EDITS_MAX).filter(|_| !order.is_dry_run) {
         rpc.call::<Accounts::EditRecords>(Target::Local, edits.to_vec()).await?;
     }
@@ -56,12 +60,16 @@ pub(super) async fn restore(
 pub(super) async fn note_if_open(job: &Job, rpc: &Rpc, backup: &Stored) -> Result<()> {
     let mut had_users = backup.intact_manifest().is_none();
     for file in backup.files(RECORDS) {
-        let is_mark = |entry: &StateEntry| matches!(entry, StateEntry::Record(key, _) if key == HAS_USERS);
+        let is_mark =
+            |entry: &StateEntry| matches!(entry, StateEntry::Record(key, _) if key == HAS_USERS || key == OF_FOLLOWER);
         had_users |= backup.read(&job.bucket, file).await.map_or(true, |entries| entries.iter().any(is_mark));
     }
     if had_users && !rpc.call::<Accounts::Records>(Target::Local, HAS_USERS.into()).await?.contains_key(HAS_USERS) {
         let problem = "this cluster has no users, and that of the backup can have had some, so whoever reaches its APIs can use what is restored";
-        job.note(format!("{problem} (restore them with --users, or run `ipfs-cluster-ctl user add`)")).await;
+        job.note(format!(
+            "{problem} (run `ipfs-cluster-ctl user add`, or restore them with --users if a member has made the backup)"
+        ))
+        .await;
     }
     Ok(())
 }

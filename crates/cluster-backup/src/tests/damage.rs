@@ -314,3 +314,21 @@ async fn damage_that_was_found_before_a_takeover_is_healed_by_it() {
     assert_eq!((world.read_back().await, world.verify().await.1), (2, vec![Complete, Complete]));
     assert_eq!(world.problems().await, [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn damage_is_remembered_although_the_check_is_cancelled() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.remove(0);
+    world.change(&name, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    let (job, mut reports) = world.job(100);
+    let history = world.history();
+    let first_report = async {
+        reports.recv().await;
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+    };
+
+    futures::future::select(Box::pin(verify::run(&job, &history, None)), Box::pin(first_report)).await;
+
+    world.create(1).await.unwrap();
+    assert_eq!(world.read_back().await, 2);
+}

@@ -133,3 +133,20 @@ async fn nothing_is_pruned_while_a_backup_has_vanished_also_one_of_a_former_owne
 
     assert_eq!(objects(&world).await, before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn what_is_known_of_a_location_outlives_a_change_of_its_address() {
+    let world = World::with(&[1]);
+    let vanished = world.create(1).await.unwrap().id;
+    world.create(1).await.unwrap();
+    world.bucket(0).delete(&crate::manifest::path(&vanished, crate::manifest::MANIFEST)).await.unwrap();
+    let packs = world.names(crate::pack::FOLDER).await;
+    let suspects = packs.iter().filter_map(|path| crate::pack::name_in(path)).map(str::to_owned);
+    world.history().change_suspects(|packs| packs.extend(suspects)).await.unwrap();
+    let moved = crate::history::History { place: "other".into(), ..world.history() };
+
+    let backup = crate::create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap();
+
+    assert!(backup.uploaded_bytes > 0);
+    assert_eq!(moved.survey(&world.bucket(0)).await.unwrap().vanished, [(vanished, 1)]);
+}

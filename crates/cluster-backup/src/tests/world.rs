@@ -120,14 +120,14 @@ impl World {
     }
 
     pub(super) fn history(&self) -> History<&Self> {
-        History { memory: self, me: PeerId::random(), place: "place".into(), inherited: None }
+        History { memory: self, me: PeerId::random(), place: "place".into(), former: None, inherited: None }
     }
 
     /// What `health` says.
     pub(super) async fn problems(&self) -> Vec<String> {
         crate::status::problems(
             &self.history().read().await.unwrap(),
-            Some("place"),
+            &["place".into()],
             Timestamp::from_unix(self.now.get(), 0),
         )
     }
