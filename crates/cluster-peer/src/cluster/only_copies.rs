@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 const UNCOUNTED: &str = "it can have the only copies of pins that the peer which was asked has not received";
 
+const HOLDERS_AWAY: &str = "pins whose holders do not answer can have moved to those before their content did";
+
 /// No member can know what a crdt peer has done since its last answer.
 const CAN_HAVE_CHANGES: &str = "it can have acknowledged changes, such as new or renewed pins, that no other member has received \
                                 (unless its data is lost, start and connect it first)";
@@ -31,15 +33,17 @@ pub(super) struct Loss {
 }
 
 impl MainCluster {
-    /// `is_member`: the pins of the peer include those for every peer. They include those that can have moved away from it before
-    /// their new holders had them, also if it has left without saying that it was drained.
+    /// `is_member`: the pins of the peer include those for every peer, and those that can have moved away from it before their new
+    /// holders had them. The same holds for one that has left without saying that it was drained.
     pub(super) async fn loss_without(&self, peer: PeerId, is_member: bool) -> Result<Loss, ClusterError> {
+        let is_voter = is_member && self.roster.voters().await?.contains(&peer);
+        let is_undrained = self.roster.has_left(&peer).await? && !self.roster.has_said_drained(&peer);
+        let can_keep = is_voter || is_undrained;
+        let is_member = is_member || is_undrained;
         let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
         let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
-        let can_keep = is_member && self.roster.voters().await?.contains(&peer);
         let mut doubts = Vec::from_iter((is_member && self.lacks_pinset()).then(|| UNCOUNTED.to_owned()));
-        let is_undrained = can_keep || self.roster.has_left(&peer).await? && !self.roster.has_said_drained(&peer);
-        if placements.is_empty() && !is_undrained {
+        if placements.is_empty() && !can_keep {
             return Ok(Loss { only_copies: 0, doubts });
         }
         let mut facts = self.roster.facts_of_present().await?;
@@ -47,12 +51,12 @@ impl MainCluster {
         facts.members.retain(|member, _| others.contains(member));
         let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
         let replacements = self.replacements()?;
-        let mut is_any_lacking = self.state.placements()?.keys().any(|at| facts.copies(at) == 0);
+        let is_any_away = self.state.placements()?.keys().any(|at| facts.copies(at) == 0);
+        doubts.extend((count == 0 && can_keep && is_any_away).then(|| HOLDERS_AWAY.to_owned()));
+        let mut is_any_lacking = is_any_away;
         let mut pages = Arc::clone(&self.state).list();
         while let Some(mut page) = pages.try_next().await? {
-            page.retain(|pin| {
-                Placement::of(pin).is_some_and(|at| (is_undrained || is_its(&at)) && facts.copies(&at) > 0)
-            });
+            page.retain(|pin| Placement::of(pin).is_some_and(|at| (can_keep || is_its(&at)) && facts.copies(&at) > 0));
             let mut page = self.census.lacking_at_first_holder(&facts, page).await;
             is_any_lacking |= !page.is_empty();
             let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;
@@ -72,7 +76,7 @@ impl MainCluster {
             let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
             doubts.extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.map(text));
         }
-        if can_keep && self.parts.consensus.leadership() == Leadership::EveryPeer {
+        if is_voter && self.parts.consensus.leadership() == Leadership::EveryPeer {
             let is_other_missing =
                 self.roster.missing().await?.iter().any(|other| *other != peer && self.roster.is_voter(other));
             if count == 0 && is_other_missing && self.has_trash() && self.has_removals().await? {

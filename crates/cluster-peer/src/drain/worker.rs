@@ -193,7 +193,7 @@ impl Drainer<'_> {
         tracing::info!(?limit, "draining this peer before leaving the cluster");
         self.hand_over(drain, Some(limit), None).await;
         let progress = self.own.progress.lock().clone();
-        if progress.pins_left > 0 {
+        if progress.state != DrainState::Drained {
             let waiting: Vec<String> = progress
                 .waiting
                 .iter()

@@ -179,11 +179,10 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
                 return Err(Failure::local("removing the peer", reason));
             }
             eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
-        } else if gone.state == DrainState::Drained && gone.only_copies > 0 && !force {
+        } else if let Some(loss) = loss(gone).filter(|_| gone.state == DrainState::Drained && !force) {
             let reason = format!(
-                "{name} is not a member, but can have the content of {} without a copy: keep its data, and start it with `up --join \
-                 ADDRESS`. If that is lost, pass --force",
-                human::count(gone.only_copies, "pin")
+                "{name} is not a member, but its data can still be needed: {loss}. Start it with `up --join ADDRESS`, or if its \
+                 data is lost, pass --force"
             );
             return Err(Failure::local("removing the peer", reason));
         } else if !confirm(name, gone, force)? {

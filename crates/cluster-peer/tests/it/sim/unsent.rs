@@ -189,3 +189,22 @@ fn the_only_copy_at_a_peer_that_has_left_undrained_is_counted() {
     let progress = cluster.ask(0, move |c| async move { c.peer_drain(gone, None).await }).expect("asked");
     assert_eq!((consensus.has_left(&gone), progress.only_copies), (true, 1));
 }
+
+#[test]
+fn a_peer_that_has_left_undrained_can_be_needed_while_its_successor_is_down() {
+    let mut cluster = Cluster::of(3, &Setup { leaves: true, repins: false, ..setup(1, 1) });
+    let gone = cluster.id(2);
+    cluster.pin_at(0, 1, gone);
+    cluster.run(30);
+    for peer in &cluster.peers[..2] {
+        peer.daemon.world().unpinnable.insert(cid(1), "not found".into());
+    }
+    cluster.change(2, Peer::stop);
+    cluster.run(5);
+    let successor = usize::from(cluster.stored(0, 1).expect("pinned").allocations == [cluster.id(1)]);
+
+    cluster.crash(successor);
+
+    let progress = cluster.ask(1 - successor, move |c| async move { c.peer_drain(gone, None).await }).expect("asked");
+    assert!(progress.only_copies > 0 || !progress.waiting.is_empty(), "{progress:?}");
+}
