@@ -243,11 +243,11 @@ impl BackupComponent {
         let ports = (Arc::clone(clock), Arc::clone(entropy));
         let job = Job::new(locations.open(config)?, scratch.clone(), self.now(), ports, reports.clone());
         let work = Box::pin(self.work(&job, config, history, task));
-        // A verification knows which packs are retired already, and notes the others itself.
-        let is_restore = matches!(task, Task::Ordered(BackupOrder::Restore(_), _));
+        // A check notes only the packs that are not retired yet, or each would call for another backup. It precedes a scheduled prune.
+        let notes_all = matches!(task, Task::Ordered(BackupOrder::Restore(_) | BackupOrder::Prune { .. }, _));
         let note_damage = async || {
             let damaged = job.damaged_packs();
-            if is_restore
+            if notes_all
                 && !damaged.is_empty()
                 && let Err(error) = history.change_suspects(|packs| packs.extend(damaged)).await
             {
@@ -396,7 +396,11 @@ impl Backups for BackupComponent {
         let config = self.config.get();
         let history = self.history(&config);
         let remembered = history.read().await?;
-        let own = if config.location.is_empty() { Vec::new() } else { history.own_places(&remembered) };
+        let mut own = if config.location.is_empty() { Vec::new() } else { history.own_places(&remembered) };
+        // Until its first backup, a location can be the previous one at another address.
+        if !own.is_empty() && remembered.last_finished(&history.place).is_none() {
+            own.extend(remembered.latest_place());
+        }
         let mut problems = status::problems(&remembered, &own, self.now());
         problems
             .extend(self.inherited_for(&config).into_iter().flat_map(|it| it.problems(&remembered, &history.place)));

@@ -12,7 +12,8 @@
 //! backup/restorable            the pins without a copy whose content the backups have
 //! ```
 //!
-//! All values are JSON. PLACE is a hash of how a peer reaches a location. If that changes, the first backup carries the records over.
+//! All values are JSON. PLACE is a hash of how a peer reaches a location. Places with a record of the same latest backup stand for
+//! the same location, and each backup carries their records over to its own.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -192,6 +193,16 @@ impl Remembered {
         self.get(RESTORE)
     }
 
+    /// Where the cluster has finished its latest backup, by the dates.
+    pub(crate) fn latest_place(&self) -> Option<String> {
+        let finished = self.below::<Made>(MADE).filter(|(_, made)| made.pins_incomplete.is_some());
+        Some(finished.last()?.0.rsplit_once('/')?.1.to_owned())
+    }
+
+    fn places_of(&self, id: &str) -> Vec<String> {
+        self.keys_of(id).filter_map(|key| Some(key.rsplit_once('/')?.1.to_owned())).collect()
+    }
+
     /// The records of a backup. Peers can reach one location as several places.
     fn keys_of(&self, id: &str) -> impl Iterator<Item = &String> {
         let prefix = format!("{MADE}{id}/");
@@ -214,10 +225,13 @@ impl<M: Memory> History<M> {
         self.memory.read().await.map(Remembered)
     }
 
-    /// The place of this peer, and the former one until a backup has carried its records over.
+    /// The place of this peer first, and those that have a record of its last backup. Before the first one, the former place.
     pub(crate) fn own_places(&self, remembered: &Remembered) -> Vec<String> {
-        let former = self.former.clone().filter(|_| remembered.last_finished(&self.place).is_none());
-        [self.place.clone()].into_iter().chain(former).collect()
+        let others = match remembered.made(&self.place).iter().rfind(|(_, made)| made.pins_incomplete.is_some()) {
+            Some((id, _)) => remembered.places_of(id),
+            None => Vec::from_iter(self.former.clone()),
+        };
+        [self.place.clone()].into_iter().chain(others.into_iter().filter(|place| *place != self.place)).collect()
     }
 
     /// Lists the backups. A job writes its record before its first object and after its manifest, and removes it before them. So
@@ -230,9 +244,7 @@ impl<M: Memory> History<M> {
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
         let mut places = self.own_places(&after);
         if let Some(latest) = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id)) {
-            let others =
-                Vec::from_iter(after.keys_of(&latest.id).filter_map(|key| Some(key.rsplit_once('/')?.1.into())));
-            places.extend(if others.contains(&self.place) { Vec::new() } else { others });
+            places.extend(after.places_of(&latest.id).into_iter().filter(|place| *place != self.place));
         }
         let made = places.iter().flat_map(|place| before.made(place));
         let vanished = made.filter(|(id, made)| made.pins_incomplete.is_some() && is_known(id) && !is_listed(id));
@@ -275,7 +287,10 @@ impl<M: Memory> History<M> {
             }
         }
         edits.push(self.vanished(if takes_over { &[] } else { &survey.vanished }));
-        let checked = survey.places.iter().find_map(|place| remembered.checked(place));
+        let checked = survey.places.iter().filter_map(|place| remembered.checked(place)).reduce(|own, other| {
+            let damaged = BTreeSet::from_iter(own.damaged.into_iter().chain(other.damaged));
+            Checked { damaged: Vec::from_iter(damaged), ..own }
+        });
         edits.push(edit(key_at(&self.place, "checked"), checked));
         let suspects = survey.places.iter().flat_map(|place| remembered.suspects(place));
         edits.push(self.suspects(suspects.collect()));
@@ -377,9 +392,13 @@ impl Survey {
         )))
     }
 
-    /// The vanished backups that were made after this one.
-    pub(crate) fn vanished_after(&self, backup: &Stored) -> impl Iterator<Item = &String> {
-        self.vanished.iter().filter(|(_, sequence)| *sequence > backup.sequence()).map(|(id, _)| id)
+    /// The vanished backups that a restore would have chosen instead of this one: by the order, or by the dates until a time.
+    pub(crate) fn vanished_after(&self, backup: &Stored, until: Option<Timestamp>) -> impl Iterator<Item = &String> {
+        let is_later = move |(id, sequence): &&(String, u64)| match until {
+            Some(until) => *id > backup.id && time_of(id).is_some_and(|time| time <= until),
+            None => *sequence > backup.sequence(),
+        };
+        self.vanished.iter().filter(is_later).map(|(id, _)| id)
     }
 }
 

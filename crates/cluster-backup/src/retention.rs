@@ -40,7 +40,7 @@ impl Retention {
     }
 
     /// `ids` begin with the latest. Periods go by the dates, and count a second time without the backups that are dated after the
-    /// latest. So a backup with a wrong date takes the place of no other.
+    /// latest. One period stays in addition, because the date of the latest can be wrong too. So a wrong date takes the place of no other.
     fn among<'a>(&self, ids: &[&'a str]) -> BTreeSet<&'a str> {
         // An ID begins with YYYYMMDD. The day 0 was a Thursday.
         let week =
@@ -54,9 +54,11 @@ impl Retention {
         let by_date = BTreeSet::from_iter(ids.iter().copied());
         let mut kept = BTreeSet::from_iter(ids.iter().copied().take(self.last.max(1) as usize));
         for until in [by_date.last(), ids.first()].into_iter().flatten() {
-            for (count, period) in rules {
+            for (count, period) in rules.into_iter().filter(|(count, _)| *count > 0) {
                 let mut seen = BTreeSet::new();
-                kept.extend(by_date.range(..=*until).rev().filter(|id| seen.insert(period(id))).take(count as usize));
+                kept.extend(
+                    by_date.range(..=*until).rev().filter(|id| seen.insert(period(id))).take(count as usize + 1),
+                );
             }
         }
         kept
@@ -122,7 +124,7 @@ mod tests {
     #[test]
     fn the_last_backup_of_each_period_stays() {
         let ids = ids(0..800);
-        let retention = Retention { last: 1, daily: 2, weekly: 3, monthly: 2, yearly: 10 };
+        let retention = Retention { last: 1, daily: 1, weekly: 2, monthly: 1, yearly: 10 };
 
         let kept = retention.kept(&Vec::from_iter(ids.iter().map(|id| complete(id))));
 
@@ -144,7 +146,7 @@ mod tests {
     #[test]
     fn a_backup_with_a_wrong_date_takes_no_period_from_another() {
         let retention = Retention { last: 1, yearly: 2, ..Retention::default() };
-        for days in [&[360, 700, 5][..], &[360, 700, 5, 701], &[360, 9_000, 700]] {
+        for days in [&[360, 700, 5][..], &[360, 700, 5, 701], &[360, 9_000, 700], &[360, 700, 9_000, 9_001]] {
             let ids = ids(days.iter().copied());
 
             let kept = retention.kept(&Vec::from_iter(ids.iter().map(|id| complete(id))));

@@ -47,7 +47,7 @@ pub(crate) fn problems(remembered: &Remembered, own: &[String], now: Timestamp) 
     let places = BTreeSet::from_iter(remembered.plans().map(|(place, _)| place).chain(own.iter().map(String::as_str)));
     let restore = remembered.restore().map(|begun| {
         format!(
-            "the restore from a backup that began at {} has not finished, or pins have failed in it: wait for it, or run `ipfs-cluster-ctl backup restore` \
+            "the restore from a backup that began at {} has not finished, or has met damage or failures: wait for it, or run `ipfs-cluster-ctl backup restore` \
              again. `backup create` accepts the cluster as it is",
             begun.trunc_secs()
         )

@@ -56,7 +56,7 @@ pub(crate) async fn run(
     if !is_search(order) {
         node::announce(job, &survey.backups, later).await?;
     }
-    if is_remembered && job.totals().pins_failed == 0 {
+    if is_remembered && job.totals().pins_failed + job.totals().objects_damaged == 0 {
         history.set_restore(None).await?;
     }
     Ok(())
@@ -71,11 +71,13 @@ async fn report_choice(
 ) -> Result<()> {
     job.report(BackupReport::Backup(backup.summary())).await;
     job.unless_damaged(backup.check_is_finished()).await?;
-    if order.backup.is_none() && order.at.is_none() {
-        for Stored { id, .. } in later.iter().filter(|backup| !backup.files(PINS).is_empty()) {
+    if order.backup.is_none() {
+        let is_in_time = |later: &&Stored| order.at.is_none_or(|at| later.summary().started_at <= at);
+        let is_unfinished = |later: &&Stored| later.manifest.is_none() && !later.files(PINS).is_empty();
+        for Stored { id, .. } in later.iter().filter(is_in_time).filter(is_unfinished) {
             job.note(format!("the later backup {id} has no manifest: `--backup {id}` restores what it has")).await;
         }
-        for id in survey.vanished_after(backup) {
+        for id in survey.vanished_after(backup, order.at) {
             job.object_damaged(manifest::path(id, MANIFEST), "is missing, so an earlier backup is restored").await;
         }
     }

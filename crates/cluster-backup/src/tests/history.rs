@@ -150,3 +150,20 @@ async fn what_is_known_of_a_location_outlives_a_change_of_its_address() {
     assert!(backup.uploaded_bytes > 0);
     assert_eq!(moved.survey(&world.bucket(0)).await.unwrap().vanished, [(vanished, 1)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_was_made_at_another_address_is_missed_at_the_first() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let moved = crate::history::History { place: "other".into(), ..world.history() };
+    let id = crate::create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap().id;
+
+    for name in world.names(&format!("backups/{id}")).await {
+        world.bucket(0).delete(&name).await.unwrap();
+    }
+
+    let survey = world.history().survey(&world.bucket(0)).await.unwrap();
+    let chosen_until = |until| survey.vanished_after(&survey.backups[0], until).count();
+    assert_eq!([None, crate::manifest::time_of(&id), Some(Default::default())].map(chosen_until), [1, 1, 0]);
+    assert!(world.prune(1).await.is_err());
+}
