@@ -170,7 +170,9 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
         before => before,
     };
     if let Ok(gone @ DrainProgress { answers: false, .. }) = &before {
-        if loss(gone).is_none() && is_unlisted(client, peer).await {
+        let has_left = gone.state == DrainState::Drained;
+        let is_unlisted = (has_left || loss(gone).is_none()) && is_unlisted(client, peer).await;
+        if loss(gone).is_none() && is_unlisted {
             if gone.unknown && !force {
                 let reason = format!(
                     "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
@@ -179,7 +181,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
                 return Err(Failure::local("removing the peer", reason));
             }
             eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
-        } else if let Some(loss) = loss(gone).filter(|_| gone.state == DrainState::Drained && !force) {
+        } else if let Some(loss) = loss(gone).filter(|_| is_unlisted && !force) {
             let reason = format!(
                 "{name} is not a member, but its data can still be needed: {loss}. Start it with `up --join ADDRESS`, or if its \
                  data is lost, pass --force"
