@@ -144,6 +144,9 @@ impl MainCluster {
             return Err(ClusterError::Invalid("cannot remove ourselves from a 1-peer cluster".into()));
         }
         self.check_majority_without(peer).await?;
+        if let Err(error) = self.record_removal(peer).await {
+            tracing::warn!(%peer, %error, "cannot record the removal: content from before an import can stay until it is repeated");
+        }
         let is_gone = !members.contains(&peer) && !self.census.answers(&peer).await;
         // With crdt, this peer may not have received a ping of the other one yet.
         let is_member = members.contains(&peer) || !is_gone && !self.roster.has_left(&peer).await?;
