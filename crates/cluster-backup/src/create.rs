@@ -259,7 +259,7 @@ impl<S: Source> Creation<'_, S> {
             let mut replaced = None;
             for files in &node.files {
                 let current = exports.take();
-                let is_replaced = replaced.is_some_and(|ids: &Vec<_>| ids.contains(&files.export));
+                let is_replaced = replaced.is_some_and(|ids: &Vec<_>| files.is_in(ids));
                 if !is_replaced && self.save_files(packer, *peer, files.clone(), current.is_some()).await? {
                     replaced = replaced.or(current);
                 }
@@ -282,7 +282,7 @@ impl<S: Source> Creation<'_, S> {
                 break;
             }
             let state = self.source.node_state(peer, "").await.unwrap_or_default();
-            let is_successor = |new: &SavedFiles| new.root != files.root && state.exports.contains(&files.export);
+            let is_successor = |new: &SavedFiles| new.root != files.root && files.is_in(&state.exports);
             let Some(new) = SavedFiles::of(&state).filter(is_successor) else { break };
             files = new;
             lack = self.save_content(packer, &nodes::files_pin(peer, &files)).await?;

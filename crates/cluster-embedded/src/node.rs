@@ -46,7 +46,7 @@ pub(crate) struct Own {
     pub(crate) datastore: Arc<dyn Datastore>,
     pub(crate) wanted: Option<Wanted>,
     /// Held while the mutable file system is changed.
-    pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) editing: Arc<tokio::sync::Mutex<crate::files::lineage::Run>>,
     /// Held while blocks are removed. Callers wait for it here, where they take no thread.
     pub(crate) removing: Arc<tokio::sync::RwLock<()>>,
     pub(crate) reports: Reports,

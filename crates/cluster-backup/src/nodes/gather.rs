@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(crate) struct Gathered {
     pub(crate) nodes: Nodes,
-    /// The IDs of the exports of each member whose first file system is its current one. If that is whole, it replaces those with these IDs.
+    /// The history of each member whose first file system is its current one. If that is whole, it replaces those from which it has come.
     pub(crate) exports: BTreeMap<PeerId, Vec<String>>,
     /// The members that have answered, and could not give everything.
     pub(crate) failed: BTreeSet<PeerId>,
@@ -71,9 +71,8 @@ pub(crate) async fn gather(
     for (peer, saved) in earlier {
         let node = all.nodes.entry(peer).or_default();
         let exports = all.exports.get(&peer).map_or(&[][..], Vec::as_slice);
-        let staying = |node: &SavedNode| {
-            node.keys.len() + node.files.iter().filter(|files| !exports.contains(&files.export)).count()
-        };
+        let staying =
+            |node: &SavedNode| node.keys.len() + node.files.iter().filter(|files| !files.is_in(exports)).count();
         let given = staying(node);
         node.add_earlier(saved);
         if staying(node) > given {

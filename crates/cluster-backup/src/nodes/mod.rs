@@ -36,7 +36,7 @@ pub(crate) struct SavedNode {
 #[derive(Clone)]
 pub(crate) struct SavedFiles {
     pub(crate) root: Cid,
-    /// The ID of the answer in which the node gave it.
+    /// The name that its node has given to it.
     pub(crate) export: String,
 }
 
@@ -69,6 +69,15 @@ impl SavedNode {
 }
 
 impl SavedFiles {
+    /// Whether a state with this history has come from this one. A name `RUN-COUNT` also stands for the lower counts of its run.
+    pub(crate) fn is_in(&self, exports: &[String]) -> bool {
+        fn parts(name: &str) -> (&str, Option<u64>) {
+            name.split_once('-').map_or((name, None), |(run, count)| (run, count.parse().ok()))
+        }
+        let (run, count) = parts(&self.export);
+        exports.iter().map(|name| parts(name)).any(|last| last.0 == run && last.1 >= count)
+    }
+
     pub(crate) fn of(state: &NodeState) -> Option<Self> {
         Some(Self { root: state.files?, export: state.exports.first().cloned().unwrap_or_default() })
     }

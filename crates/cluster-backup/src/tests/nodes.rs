@@ -209,14 +209,16 @@ async fn a_root_that_recurs_is_not_replaced_by_a_copy_of_the_folder_from_in_betw
         state.exports = exports.iter().map(|id| (*id).to_owned()).collect();
         answer(&world, peer, Some(state));
     };
-    give(1, &["first"]);
+    give(1, &["a-1"]);
     rotate(&world, peer).await;
-    give(1, &["second", "first"]);
+    give(1, &["b-1", "a-2"]);
     rotate(&world, peer).await;
 
-    give(2, &["of the copy", "first"]);
-
+    give(2, &["a-2"]);
     assert_eq!(rotate(&world, peer).await, saved(&[2, 1], &[]));
+
+    give(3, &["c-1", "a-5"]);
+    assert_eq!(rotate(&world, peer).await, saved(&[3, 1], &[]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@
 //! a start after a crash, see the tree before or after the change, and never a part of it.
 
 mod directory;
+pub(crate) mod lineage;
 mod write;
 
 use self::directory::{Directory, Place, naming, with_attributes};
@@ -13,7 +14,7 @@ use cluster_component::content::{ContentBytes, ContentKind};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::{Edit, FileAttributes, FileWrite, no_such_file};
 use cluster_types::Cid;
-use cluster_types::store::{Datastore, StoreError, Table};
+use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use dag::hash::Naming;
 use dag::pb::{self, Attributes};
 use dag::tree::Entry;
@@ -29,6 +30,18 @@ const DEPTH_MAX: usize = 256;
 pub(crate) fn stored_root(store: &dyn Datastore) -> Result<Option<Cid>, StoreError> {
     let damaged = |error| StoreError::Corrupt(format!("the root of the mutable file system: {error}"));
     store.get(Table::BlockMeta, ROOT)?.map(|row| Cid::from_bytes(&row).map_err(damaged)).transpose()
+}
+
+/// The root, and the states from which it has come. These are written together.
+pub(crate) fn stored_lineage(store: &dyn Datastore) -> Result<(Option<Cid>, Vec<String>), StoreError> {
+    loop {
+        let before = lineage::states(store, None)?;
+        let root = stored_root(store)?;
+        let states = lineage::states(store, root)?;
+        if lineage::states(store, None)? == before {
+            return Ok((root, states));
+        }
+    }
 }
 
 fn invalid(text: impl Into<String>) -> ConnectorError {
@@ -161,13 +174,17 @@ impl Node {
     where
         F: Future<Output = Result<Cid, ConnectorError>>,
     {
-        let turn = Arc::clone(&self.own.editing).lock_owned().await;
+        let mut turn = Arc::clone(&self.own.editing).lock_owned().await;
         let root = change(self.files_root().await?).await?;
         let commit = self.blocking(move |node| {
-            // This runs even if the caller gives up, so the next change must wait for it.
-            let _until_written = turn;
+            // This runs even if the caller gives up, so it has the turn, for which the next change waits.
             node.store.commit(&lease)?;
-            node.own.set_row(ROOT.to_vec(), root.to_bytes())
+            let datastore = &*node.own.datastore;
+            let mut batch = Batch::new();
+            turn.note_change(datastore, stored_root(datastore)?, &mut batch)?;
+            batch.put(Table::BlockMeta, ROOT.to_vec(), root.to_bytes());
+            datastore.write(batch)?;
+            datastore.sync().map_err(BlockError::from)
         });
         commit.await
     }
