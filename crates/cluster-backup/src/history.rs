@@ -225,13 +225,14 @@ impl<M: Memory> History<M> {
         self.memory.read().await.map(Remembered)
     }
 
-    /// The place of this peer first, and those that have a record of its last backup. Before the first one, the former place.
+    /// The place of this peer first, and those that have a record of its last backup. The former place counts too, unless both have
+    /// backups: then those show whether they are the same.
     pub(crate) fn own_places(&self, remembered: &Remembered) -> Vec<String> {
-        let others = match remembered.made(&self.place).iter().rfind(|(_, made)| made.pins_incomplete.is_some()) {
-            Some((id, _)) => remembered.places_of(id),
-            None => Vec::from_iter(self.former.clone()),
-        };
-        [self.place.clone()].into_iter().chain(others.into_iter().filter(|place| *place != self.place)).collect()
+        let made = remembered.made(&self.place);
+        let last = made.iter().rfind(|(_, made)| made.pins_incomplete.is_some());
+        let former = self.former.clone().filter(|former| last.is_none() || remembered.last_finished(former).is_none());
+        let others = last.into_iter().flat_map(|(id, _)| remembered.places_of(id)).chain(former);
+        [self.place.clone()].into_iter().chain(others.filter(|place| *place != self.place)).collect()
     }
 
     /// Lists the backups. A job writes its record before its first object and after its manifest, and removes it before them. So
@@ -273,11 +274,13 @@ impl<M: Memory> History<M> {
     pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
         let made = Made { sequence: survey.next_sequence, pins_incomplete: None, is_incomplete: false };
         if takes_over {
-            self.forget(survey.vanished.iter().map(|(id, _)| id.as_str())).await?;
+            // Only here: another place can be a copy of this one, which has them.
+            let lost = survey.vanished.iter().map(|(id, _)| (self.key_of(id), None));
+            self.change(lost.collect()).await?;
         }
         let mut edits = vec![edit(self.key_of(id), Some(made))];
         let remembered = self.read().await?;
-        for (id, made) in survey.places[1..].iter().flat_map(|place| remembered.made(place)) {
+        for (id, made) in survey.places[1..].iter().filter(|_| !takes_over).flat_map(|place| remembered.made(place)) {
             edits.extend(made.pins_incomplete.is_some().then(|| edit(self.key_of(id), Some(made))));
         }
         if takes_over || remembered.last_finished(&self.place).is_none() {
@@ -291,7 +294,15 @@ impl<M: Memory> History<M> {
             let damaged = BTreeSet::from_iter(own.damaged.into_iter().chain(other.damaged));
             Checked { damaged: Vec::from_iter(damaged), ..own }
         });
+        let is_lost = |id: &String| takes_over && survey.vanished.iter().any(|(lost, _)| lost == id);
+        let checked =
+            checked.map(|it| Checked { damaged: it.damaged.into_iter().filter(|id| !is_lost(id)).collect(), ..it });
         edits.push(edit(key_at(&self.place, "checked"), checked));
+        // Nothing else would ever end the problems of a place without backups.
+        for place in survey.places[1..].iter().filter(|place| remembered.last_finished(place).is_none()) {
+            let names = ["checked", "suspect", "vanished"].into_iter().chain(Kind::ALL.map(Kind::name));
+            edits.extend(names.map(|name| (key_at(place, name), None)));
+        }
         let suspects = survey.places.iter().flat_map(|place| remembered.suspects(place));
         edits.push(self.suspects(suspects.collect()));
         self.change(edits).await.map(|()| survey.next_sequence)

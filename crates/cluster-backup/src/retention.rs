@@ -36,7 +36,10 @@ impl Retention {
         let ids = |only_complete: bool| {
             Vec::from_iter(all.iter().rev().filter(|it| it.is_complete || !only_complete).map(|it| it.id))
         };
-        &self.among(&ids(true)) | &self.among(&ids(false))
+        let lists = [ids(true), ids(false)].into_iter().flat_map(|ids| [without_steps_back(&ids), ids]);
+        let latest =
+            [ids(true), ids(false)].into_iter().flat_map(|ids| ids.into_iter().take(self.last.max(1) as usize));
+        lists.flat_map(|ids| self.among(&ids)).chain(latest).collect()
     }
 
     /// `ids` begin with the latest. Periods go by the dates, and count a second time without the backups that are dated after the
@@ -52,7 +55,7 @@ impl Retention {
             (self.yearly, |id| id[..4].into()),
         ];
         let by_date = BTreeSet::from_iter(ids.iter().copied());
-        let mut kept = BTreeSet::from_iter(ids.iter().copied().take(self.last.max(1) as usize));
+        let mut kept = BTreeSet::new();
         for until in [by_date.last(), ids.first()].into_iter().flatten() {
             for (count, period) in rules.into_iter().filter(|(count, _)| *count > 0) {
                 let mut seen = BTreeSet::new();
@@ -63,6 +66,12 @@ impl Retention {
         }
         kept
     }
+}
+
+/// Leaves out each backup that is dated before the previous one: its date can be wrong, and then takes the place of a true one.
+fn without_steps_back<'a>(ids: &[&'a str]) -> Vec<&'a str> {
+    let is_in_order = |at: &usize| ids.get(at + 1).is_none_or(|previous| *previous < ids[*at]);
+    (0..ids.len()).filter(is_in_order).map(|at| ids[at]).collect()
 }
 
 /// Names the period of an ID.
@@ -146,7 +155,14 @@ mod tests {
     #[test]
     fn a_backup_with_a_wrong_date_takes_no_period_from_another() {
         let retention = Retention { last: 1, yearly: 2, ..Retention::default() };
-        for days in [&[360, 700, 5][..], &[360, 700, 5, 701], &[360, 9_000, 700], &[360, 700, 9_000, 9_001]] {
+        for days in [
+            &[360, 700, 5][..],
+            &[360, 700, 5, 701],
+            &[360, 9_000, 700],
+            &[360, 700, 9_000, 9_001],
+            &[360, 700, 362],
+            &[360, 700, 362, 701],
+        ] {
             let ids = ids(days.iter().copied());
 
             let kept = retention.kept(&Vec::from_iter(ids.iter().map(|id| complete(id))));

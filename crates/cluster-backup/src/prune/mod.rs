@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Flaw, STARTED, Stored};
+use crate::manifest::{self, Flaw, PINS, STARTED, Stored};
 use crate::partial::Absent;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
@@ -48,6 +48,11 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let catalog = Catalog::load(job, Purpose::Prune).await?;
     let mut retained = retained(job, all, order).await;
     if order.is_cautious {
+        // It can have been finished by a former owner, and have lost its manifest since.
+        let has_pins = |backup: &&Stored| {
+            backup.manifest.is_none() && backup.objects.contains_key(STARTED) && !backup.files(PINS).is_empty()
+        };
+        retained.extend(all.iter().filter(has_pins).map(|backup| backup.id.as_str()));
         retained.extend(nodes::unmerged(job, all).await?.into_iter().map(|backup| backup.id.as_str()));
     }
     let (kept, expired): (Vec<_>, Vec<_>) = all.iter().partition(|backup| match backup.manifest {

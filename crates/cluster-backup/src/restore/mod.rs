@@ -116,7 +116,7 @@ async fn restore_pins(
                     is_awaited &= absent.loss(&catalog, pin).await?.is_none();
                 }
             }
-            restorer.restore(saved, is_awaited).await
+            restorer.restore(saved, is_awaited, !manifest::lacks_content(file)).await
         };
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
         current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;

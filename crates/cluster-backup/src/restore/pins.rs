@@ -39,10 +39,14 @@ enum Outcome {
 
 impl Restorer<'_> {
     /// Reports the outcome. Only a failure that is not about this pin is returned. `is_awaited`: its content had never
-    /// arrived.
-    pub(super) async fn restore(&self, saved: Requests, is_awaited: bool) -> Result<()> {
+    /// arrived. `was_whole`: the backup has had all of it.
+    pub(super) async fn restore(&self, saved: Requests, is_awaited: bool, was_whole: bool) -> Result<()> {
         let Some(pin) = saved.pin() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
+            // Nothing says what its shards are. As in an import, an ordinary pin keeps the request.
+            Some(list) if !was_whole && self.catalog.get(list)?.is_none() => {
+                self.restore_requests(Requests::shared(sharded::as_whole(&pin))).await
+            }
             Some(list) => {
                 self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
                     Some(lost) if outcome == Outcome::Restored => Err(failure(lost)),

@@ -167,3 +167,32 @@ async fn a_backup_that_was_made_at_another_address_is_missed_at_the_first() {
     assert_eq!([None, crate::manifest::time_of(&id), Some(Default::default())].map(chosen_until), [1, 1, 0]);
     assert!(world.prune(1).await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_leaves_the_records_of_a_copy_of_the_location() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let copy = world.fork();
+    let other = crate::history::History { place: "other".into(), ..world.history() };
+    crate::create::run(&copy.job(0).0, &other, &world, Default::default()).await.unwrap();
+
+    world.take_over().await.unwrap();
+
+    for (history, location) in [(&world.history(), &world), (&other, &copy)] {
+        let survey = history.survey(&location.bucket(0)).await.unwrap();
+        assert_eq!((survey.is_ours, survey.vanished), (true, vec![]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_schedule_keeps_a_backup_of_a_former_owner_that_has_lost_its_manifest() {
+    let old = World::with(&[1]);
+    let id = old.create(1).await.unwrap().id;
+    old.bucket(0).delete(&crate::manifest::path(&id, crate::manifest::MANIFEST)).await.unwrap();
+    let world = old.stranger();
+    world.take_over().await.unwrap();
+
+    world.prune_by(0, Retention { last: 1, ..Retention::default() }, true).await.unwrap();
+
+    assert!(!world.names(&format!("backups/{id}")).await.is_empty());
+}
