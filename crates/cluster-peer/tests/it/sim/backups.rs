@@ -68,6 +68,11 @@ impl Backups {
             self.restore(oldest)?;
         }
 
+        // A job from the time of the faults can wait for a lost answer until its call times out.
+        let begun = scheduler.now();
+        while scheduler.now() < begun + JOB_MAX && is_busy(scheduler, &members[0]) {
+            scheduler.run_for(Duration::from_secs(3));
+        }
         let mut made = Err(String::new());
         for _ in 0..ATTEMPTS {
             made = made.or_else(|_| {
@@ -94,7 +99,10 @@ impl Backups {
             let mut options = BackupOptions::default();
             options.only_node = Some(old.id);
             let reports = finish(&new.scheduler, peer, BackupOrder::Restore(Box::default()), options)?;
-            let is_same = files_of(&new.scheduler, peer)? == Some(root);
+            // A state that the node has lost stays in the backups, and returns in a folder of the current one.
+            let first = format!("restored the mutable file system {root} at /");
+            let is_first = reports.contains(&BackupReport::Note { text: first });
+            let is_same = files_of(&new.scheduler, peer)? == Some(root) || old.has_ended_broken && is_first;
             is_same.then_some(()).ok_or(format!("the files of {} are not restored: {reports:?}", old.id))
         })
     }
@@ -130,6 +138,12 @@ fn finish(
 ) -> Result<Vec<BackupReport>, String> {
     let ended = scheduler.complete(JOB_MAX, run(peer.rpc().expect("it runs"), order.clone(), options));
     ended.ok_or(format!("{order:?} does not end"))?.map_err(|error| format!("{order:?} fails: {error}"))
+}
+
+/// A dry run needs the peer's turn, and changes nothing.
+fn is_busy(scheduler: &Scheduler, peer: &Peer) -> bool {
+    let order = BackupOrder::Prune { keep: Some(2), is_dry_run: true };
+    finish(scheduler, peer, order, BackupOptions::default()).is_err_and(|error| error.contains("is already making"))
 }
 
 fn backups_in(reports: &[BackupReport]) -> impl Iterator<Item = &Backup> {

@@ -133,6 +133,8 @@ pub(super) struct Peer {
     pub(super) setup: Setup,
     pub(super) store: Arc<MemoryStore>,
     disk_broken: bool,
+    /// Whether it has ended while its disk failed. It can then have lost changes that were already visible.
+    pub(super) has_ended_broken: bool,
     running: Option<Running>,
 }
 
@@ -215,6 +217,7 @@ impl Peer {
             setup,
             store,
             disk_broken: false,
+            has_ended_broken: false,
             running: None,
         }
     }
@@ -550,7 +553,7 @@ impl Peer {
             node.tear(indexed.max(indexed_end(&left)), ground.chance);
         }
         self.store = Arc::new(if forgets { MemoryStore::new() } else { left });
-        self.disk_broken = false;
+        self.has_ended_broken |= std::mem::take(&mut self.disk_broken);
         ground.net.leave(&self.id);
         ground.directory.listed().rpcs.remove(&self.id);
         ground.scheduler.crash(running.group);
@@ -596,6 +599,7 @@ impl Peer {
         ground.net.leave(&self.id);
         ground.scheduler.crash(group);
         self.node.iter_mut().for_each(|node| node.running = None);
+        self.has_ended_broken |= self.disk_broken;
         self.store =
             Arc::new(if std::mem::take(&mut self.disk_broken) { self.store.crash() } else { self.store.reopen() });
     }
