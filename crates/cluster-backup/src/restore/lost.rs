@@ -41,6 +41,7 @@ pub(crate) async fn run(
         claims: Claims::new(job, rpc)?,
         versions: Versions::of_cluster(rpc).await?,
         is_dry_run,
+        skips_expired: true,
     };
     let restorable = RefCell::new(Restorable::default());
     let restore = async |pin: Pin| {

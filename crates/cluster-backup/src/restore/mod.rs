@@ -94,7 +94,16 @@ async fn restore_pins(
     let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
     let versions = Versions::of_backup(job, backup).await?;
-    let restorer = Restorer { job, rpc, adder, catalog: &catalog, claims, versions, is_dry_run: order.is_dry_run };
+    let restorer = Restorer {
+        job,
+        rpc,
+        adder,
+        catalog: &catalog,
+        claims,
+        versions,
+        is_dry_run: order.is_dry_run,
+        skips_expired: !is_named(order),
+    };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
     let mut absent = Absent::default();
@@ -128,6 +137,10 @@ async fn restore_pins(
         job.pin_failed(&Pin::new(cid, Default::default()), "no such pin in this backup matches".into()).await;
     }
     Ok(())
+}
+
+fn is_named(order: &RestoreOrder) -> bool {
+    !order.cids.is_empty() || order.query.name.is_some()
 }
 
 fn is_search(order: &RestoreOrder) -> bool {
@@ -195,11 +208,11 @@ fn matching(entry: StateEntry, order: &RestoreOrder) -> Option<Requests> {
 /// Drops expired requests, and gives the others the copies of the order. A pin that is asked for by its CID or its name loses
 /// a passed expiry instead, as one from the trash does.
 fn adjusted(job: &Job, mut requests: Requests, order: &RestoreOrder) -> Option<Requests> {
-    let is_named = !order.cids.is_empty() || order.query.name.is_some();
-    if is_named && requests.by_owner.values().all(|pin| pin.is_expired(job.started_at)) {
+    let now = job.clock.now().wall;
+    if is_named(order) && requests.by_owner.values().all(|pin| pin.is_expired(now)) {
         requests.by_owner.values_mut().for_each(|pin| pin.options.expire_at = Timestamp::ZERO);
     }
-    requests.by_owner.retain(|_, pin| !pin.is_expired(job.started_at));
+    requests.by_owner.retain(|_, pin| !pin.is_expired(now));
     if let Some(copies) = order.replication {
         for pin in requests.by_owner.values_mut() {
             (pin.options.replication_factor_min, pin.options.replication_factor_max) = (copies, copies);

@@ -26,6 +26,8 @@ pub(super) struct Restorer<'a> {
     pub(super) claims: Claims,
     pub(super) versions: Versions,
     pub(super) is_dry_run: bool,
+    /// Whether a pin that expires while it is restored is no failure.
+    pub(super) skips_expired: bool,
 }
 
 /// From the best to the worst.
@@ -86,6 +88,9 @@ impl Restorer<'_> {
                 self.job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
             }
             Ok(Outcome::Lacking(lack)) => self.job.pin_failed(&pin, format!("its content is incomplete: {lack}")).await,
+            Err(Error::Cluster(_)) if self.skips_expired && pin.is_expired(self.job.clock.now().wall) => {
+                self.job.count(|totals| totals.pins_expired += 1);
+            }
             Err(Error::Cluster(error)) => self.job.pin_failed(&pin, error.message).await,
             Err(error) => return Err(error),
         }
