@@ -2,6 +2,9 @@
 //!
 //! The library tests an address only once, and remembers every address that a peer claims to have seen. So its client is
 //! replaced from time to time, and gets a limited number of addresses.
+//!
+//! It also sends all requests at once. Kubo answers those of one peer over one connection, which it closes after the first,
+//! so it would report on the wrong address. A peer therefore gets one request at a time.
 
 use cluster_transport::{Kind, is_relayed, kind, split};
 use libp2p::autonat::v2::client::{Behaviour as Client, Event};
@@ -9,8 +12,8 @@ use libp2p::core::transport::PortUse;
 use libp2p::core::{ConnectedPoint, Endpoint};
 use libp2p::swarm::behaviour::ConnectionEstablished;
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NewExternalAddrCandidate, THandler, THandlerInEvent,
-    THandlerOutEvent, ToSwarm,
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NewExternalAddrCandidate, NotifyHandler, THandler,
+    THandlerInEvent, THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId};
 use std::collections::{HashMap, HashSet};
@@ -29,6 +32,16 @@ pub(super) struct Probes {
     since: Instant,
     addresses: HashSet<Multiaddr>,
     connections: HashMap<ConnectionId, (PeerId, ConnectedPoint)>,
+    /// At most one request for each of `addresses`.
+    waiting: Vec<Request>,
+    /// The peers that have not answered a request yet. The library ends each request within 10 s.
+    asked: HashMap<PeerId, ConnectionId>,
+}
+
+struct Request {
+    peer: PeerId,
+    connection: ConnectionId,
+    event: THandlerInEvent<Client>,
 }
 
 impl Probes {
@@ -38,6 +51,8 @@ impl Probes {
             since: Instant::now(),
             addresses: HashSet::new(),
             connections: HashMap::new(),
+            waiting: Vec::new(),
+            asked: HashMap::new(),
         }
     }
 
@@ -102,17 +117,35 @@ impl NetworkBehaviour for Probes {
             FromSwarm::ConnectionEstablished(new) => {
                 self.connections.insert(new.connection_id, (new.peer_id, new.endpoint.clone()));
             }
-            FromSwarm::ConnectionClosed(closed) => drop(self.connections.remove(&closed.connection_id)),
+            FromSwarm::ConnectionClosed(closed) => {
+                self.connections.remove(&closed.connection_id);
+                self.waiting.retain(|request| request.connection != closed.connection_id);
+                self.asked.retain(|_, connection| *connection != closed.connection_id);
+            }
             _ => return,
         }
         self.client.on_swarm_event(event);
     }
 
     fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+        if self.asked.get(&peer) == Some(&id) {
+            self.asked.remove(&peer);
+        }
         self.client.on_connection_handler_event(peer, id, event);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
-        self.client.poll(cx)
+        while let Poll::Ready(action) = self.client.poll(cx) {
+            let ToSwarm::NotifyHandler { peer_id, handler: NotifyHandler::One(connection), event } = action else {
+                return Poll::Ready(action);
+            };
+            self.waiting.push(Request { peer: peer_id, connection, event });
+        }
+        let Some(next) = self.waiting.iter().position(|it| !self.asked.contains_key(&it.peer)) else {
+            return Poll::Pending;
+        };
+        let Request { peer, connection, event } = self.waiting.remove(next);
+        self.asked.insert(peer, connection);
+        Poll::Ready(ToSwarm::NotifyHandler { peer_id: peer, handler: NotifyHandler::One(connection), event })
     }
 }
