@@ -36,14 +36,14 @@ impl Retention {
         let ids = |only_complete: bool| {
             Vec::from_iter(all.iter().rev().filter(|it| it.is_complete || !only_complete).map(|it| it.id))
         };
-        let lists = [ids(true), ids(false)].into_iter().flat_map(|ids| [without_steps_back(&ids), ids]);
-        let latest =
-            [ids(true), ids(false)].into_iter().flat_map(|ids| ids.into_iter().take(self.last.max(1) as usize));
-        lists.flat_map(|ids| self.among(&ids)).chain(latest).collect()
+        [ids(true), ids(false)].iter().flat_map(|ids| self.among(ids)).collect()
     }
 
     /// `ids` begin with the latest. Periods go by the dates, and count a second time without the backups that are dated after the
-    /// latest. One period stays in addition, because the date of the latest can be wrong too. So a wrong date takes the place of no other.
+    /// latest. One period stays in addition, because the date of the latest can be wrong too.
+    ///
+    /// A period keeps each backup after which the dates leave it or step back. So its true last one stays next to any with a wrong
+    /// date, and the backup that shows this stays as long: it ends a later period.
     fn among<'a>(&self, ids: &[&'a str]) -> BTreeSet<&'a str> {
         // An ID begins with YYYYMMDD. The day 0 was a Thursday.
         let week =
@@ -55,23 +55,21 @@ impl Retention {
             (self.yearly, |id| id[..4].into()),
         ];
         let by_date = BTreeSet::from_iter(ids.iter().copied());
-        let mut kept = BTreeSet::new();
-        for until in [by_date.last(), ids.first()].into_iter().flatten() {
-            for (count, period) in rules.into_iter().filter(|(count, _)| *count > 0) {
+        let mut kept = BTreeSet::from_iter(ids.iter().copied().take(self.last.max(1) as usize));
+        for (count, period) in rules.into_iter().filter(|(count, _)| *count > 0) {
+            let mut periods = BTreeSet::new();
+            for until in [by_date.last(), ids.first()].into_iter().flatten() {
+                let earlier = by_date.range(..=*until).rev().map(|id| period(id));
                 let mut seen = BTreeSet::new();
-                kept.extend(
-                    by_date.range(..=*until).rev().filter(|id| seen.insert(period(id))).take(count as usize + 1),
-                );
+                periods.extend(earlier.filter(|it| seen.insert(it.clone())).take(count as usize + 1));
+            }
+            for (next, id) in ids.iter().zip(ids.iter().skip(1)) {
+                let is_last = period(next) != period(id) || time_of(next) < time_of(id);
+                kept.extend((is_last && periods.contains(&period(id))).then_some(*id));
             }
         }
         kept
     }
-}
-
-/// Leaves out each backup that is dated before the previous one: its date can be wrong, and then takes the place of a true one.
-fn without_steps_back<'a>(ids: &[&'a str]) -> Vec<&'a str> {
-    let is_in_order = |at: &usize| ids.get(at + 1).is_none_or(|previous| *previous < ids[*at]);
-    (0..ids.len()).filter(is_in_order).map(|at| ids[at]).collect()
 }
 
 /// Names the period of an ID.
@@ -168,6 +166,32 @@ mod tests {
             let kept = retention.kept(&Vec::from_iter(ids.iter().map(|id| complete(id))));
 
             assert!(kept.contains(ids[0].as_str()), "{days:?}");
+        }
+    }
+
+    #[test]
+    fn one_wrong_date_costs_no_backup_although_a_prune_follows_each() {
+        let retention = Retention { last: 1, daily: 2, weekly: 2, monthly: 3, yearly: 5 };
+        let left_of = |ids: &[String]| {
+            let mut left = Vec::new();
+            for id in ids {
+                left.push(id.clone());
+                let kept = retention.kept(&Vec::from_iter(left.iter().map(|id| complete(id))));
+                left = Vec::from_iter(left.iter().filter(|id| kept.contains(id.as_str())).cloned());
+            }
+            left
+        };
+        let true_ids = ids((0..30).map(|month| month * 30));
+        let ends_of_years = [&true_ids[12], &true_ids[24]];
+
+        for at in 0..=true_ids.len() {
+            for wrong in ids([5, 200, 362, 370, 700, 725, 9_000]) {
+                let is_in_order = at > 0 && true_ids[at - 1] < wrong && true_ids.get(at).is_none_or(|it| wrong < *it);
+                let left = left_of(&[&true_ids[..at], std::slice::from_ref(&wrong), &true_ids[at..]].concat());
+
+                assert!(is_in_order || ends_of_years.iter().all(|id| left.contains(id)), "{wrong} at {at}: {left:?}");
+                assert!(left.len() <= left_of(&true_ids).len() + 2, "{wrong} at {at}: {left:?}");
+            }
         }
     }
 
