@@ -13,7 +13,8 @@
 //! ```
 //!
 //! All values are JSON. PLACE is a hash of how a peer reaches a location. Places with a record of the same latest backup stand for
-//! the same location, and each backup carries their records over to its own.
+//! the same location, and each backup carries their records over to its own. From then on, those count for the location. The
+//! older ones stay at their place, because it can be a copy that still has the backups.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -23,7 +24,7 @@ use cluster_types::backup::{Backup, BackupState, Restorable};
 use cluster_types::{GoDuration, PeerId, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const PREFIX: &str = "backup/";
 const MADE: &str = "backup/made/";
@@ -114,6 +115,22 @@ pub(crate) struct Survey {
     next_sequence: u64,
     /// The places under which the records know this location, that of this peer first.
     places: Vec<String>,
+    latest: Latest,
+}
+
+/// The latest finished backup at a location that the cluster knows.
+#[derive(Default)]
+struct Latest {
+    sequence: u64,
+    /// Those that have a record of it.
+    places: Vec<String>,
+}
+
+impl Latest {
+    /// Whether a record is about the location as it is now.
+    fn counts(&self, place: &String, made: &Made) -> bool {
+        made.sequence >= self.sequence || self.places.contains(place)
+    }
 }
 
 impl Made {
@@ -243,12 +260,16 @@ impl<M: Memory> History<M> {
         let after = self.read().await?;
         let is_known = |id: &str| after.keys_of(id).next().is_some();
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
+        let latest = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id));
+        let latest = latest.map(|it| Latest { sequence: it.sequence(), places: after.places_of(&it.id) });
+        let latest = latest.unwrap_or_default();
         let mut places = self.own_places(&after);
-        if let Some(latest) = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id)) {
-            places.extend(after.places_of(&latest.id).into_iter().filter(|place| *place != self.place));
-        }
-        let made = places.iter().flat_map(|place| before.made(place));
-        let vanished = made.filter(|(id, made)| made.pins_incomplete.is_some() && is_known(id) && !is_listed(id));
+        places.extend(latest.places.iter().filter(|place| **place != self.place).cloned());
+        let vanished = places.iter().flat_map(|place| {
+            let mut made = before.made(place);
+            made.retain(|(id, made)| latest.counts(place, made) && after.places_of(id).contains(place));
+            made.into_iter().filter(|(id, made)| made.pins_incomplete.is_some() && !is_listed(id))
+        });
         let vanished = BTreeSet::from_iter(vanished.map(|(id, made)| (made.sequence, id)));
         let vanished = Vec::from_iter(vanished.into_iter().map(|(sequence, id)| (id.to_owned(), sequence)));
         for backup in backups.iter_mut().filter(|backup| vanished.iter().any(|(id, _)| *id == backup.id)) {
@@ -266,7 +287,7 @@ impl<M: Memory> History<M> {
         };
         let remembered = places.iter().flat_map(|place| after.made(place)).map(|(_, made)| made.sequence).max();
         let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
-        Ok(Survey { backups, vanished, is_ours, next_sequence, places })
+        Ok(Survey { backups, vanished, is_ours, next_sequence, places, latest })
     }
 
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
@@ -278,10 +299,16 @@ impl<M: Memory> History<M> {
             let lost = survey.vanished.iter().map(|(id, _)| (self.key_of(id), None));
             self.change(lost.collect()).await?;
         }
-        let mut edits = vec![edit(self.key_of(id), Some(made))];
         let remembered = self.read().await?;
-        for (id, made) in survey.places[1..].iter().filter(|_| !takes_over).flat_map(|place| remembered.made(place)) {
-            edits.extend(made.pins_incomplete.is_some().then(|| edit(self.key_of(id), Some(made))));
+        // In the order of the keys, so that an interruption leaves no outdated record next to that of the latest backup.
+        let mut edits = BTreeMap::from([edit(self.key_of(id), Some(made))]);
+        let outdated =
+            remembered.made(&self.place).into_iter().filter(|(_, it)| !survey.latest.counts(&self.place, it));
+        edits.extend(outdated.map(|(id, _)| (self.key_of(id), None)));
+        for place in survey.places[1..].iter().filter(|_| !takes_over) {
+            for (id, made) in remembered.made(place).into_iter().filter(|(_, made)| survey.latest.counts(place, made)) {
+                edits.extend(made.pins_incomplete.is_some().then(|| edit(self.key_of(id), Some(made))));
+            }
         }
         if takes_over || remembered.last_finished(&self.place).is_none() {
             for backup in survey.backups.iter().rev().take(MADE_MAX) {
@@ -289,7 +316,7 @@ impl<M: Memory> History<M> {
                 edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(made))));
             }
         }
-        edits.push(self.vanished(if takes_over { &[] } else { &survey.vanished }));
+        edits.extend([self.vanished(if takes_over { &[] } else { &survey.vanished })]);
         let checked = survey.places.iter().filter_map(|place| remembered.checked(place)).reduce(|own, other| {
             let damaged = BTreeSet::from_iter(own.damaged.into_iter().chain(other.damaged));
             Checked { damaged: Vec::from_iter(damaged), ..own }
@@ -297,15 +324,15 @@ impl<M: Memory> History<M> {
         let is_lost = |id: &String| takes_over && survey.vanished.iter().any(|(lost, _)| lost == id);
         let checked =
             checked.map(|it| Checked { damaged: it.damaged.into_iter().filter(|id| !is_lost(id)).collect(), ..it });
-        edits.push(edit(key_at(&self.place, "checked"), checked));
+        edits.extend([edit(key_at(&self.place, "checked"), checked)]);
         // Nothing else would ever end the problems of a place without backups.
         for place in survey.places[1..].iter().filter(|place| remembered.last_finished(place).is_none()) {
             let names = ["checked", "suspect", "vanished"].into_iter().chain(Kind::ALL.map(Kind::name));
             edits.extend(names.map(|name| (key_at(place, name), None)));
         }
         let suspects = survey.places.iter().flat_map(|place| remembered.suspects(place));
-        edits.push(self.suspects(suspects.collect()));
-        self.change(edits).await.map(|()| survey.next_sequence)
+        edits.extend([self.suspects(suspects.collect())]);
+        self.change(Vec::from_iter(edits)).await.map(|()| survey.next_sequence)
     }
 
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
@@ -321,7 +348,7 @@ impl<M: Memory> History<M> {
     }
 
     /// Call this before backups are removed.
-    pub(crate) async fn forget(&self, ids: impl Iterator<Item = &str>) -> Result<()> {
+    pub(crate) async fn forget(&self, ids: impl Iterator<Item = &str>, survey: &Survey) -> Result<()> {
         let ids = Vec::from_iter(ids);
         let remembered = self.read().await?;
         let without_these = |mut all: Vec<String>| {
@@ -330,7 +357,8 @@ impl<M: Memory> History<M> {
         };
         let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_these(it.damaged), ..it });
         let vanished = Some(without_these(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
-        let mut edits = Vec::from_iter(ids.iter().flat_map(|id| remembered.keys_of(id)).map(|key| (key.clone(), None)));
+        let keys = ids.iter().flat_map(|id| survey.places.iter().map(move |place| made_key(id, place)));
+        let mut edits = Vec::from_iter(keys.map(|key| (key, None)));
         edits.extend([edit(key_at(&self.place, "checked"), checked), edit(key_at(&self.place, "vanished"), vanished)]);
         self.change(edits).await
     }
@@ -364,7 +392,7 @@ impl<M: Memory> History<M> {
     }
 
     fn key_of(&self, id: &str) -> String {
-        format!("{MADE}{id}/{}", self.place)
+        made_key(id, &self.place)
     }
 
     fn suspects(&self, packs: BTreeSet<String>) -> (String, Option<Vec<u8>>) {
@@ -411,6 +439,10 @@ impl Survey {
         };
         self.vanished.iter().filter(is_later).map(|(id, _)| id)
     }
+}
+
+fn made_key(id: &str, place: &str) -> String {
+    format!("{MADE}{id}/{place}")
 }
 
 fn key_at(place: &str, name: &str) -> String {

@@ -62,7 +62,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let needed = mark(job, &catalog, &kept).await?;
     if !order.is_dry_run {
         // First, so that no other job finds them vanished.
-        history.forget(expired.iter().map(|backup| backup.id.as_str())).await?;
+        history.forget(expired.iter().map(|backup| backup.id.as_str()), &survey).await?;
     }
     for backup in expired {
         if !order.is_dry_run {

@@ -196,3 +196,39 @@ async fn the_schedule_keeps_a_backup_of_a_former_owner_that_has_lost_its_manifes
 
     assert!(!world.names(&format!("backups/{id}")).await.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_of_a_copy_leaves_the_records_of_the_original() {
+    let world = World::with(&[1]);
+    let id = world.create(1).await.unwrap().id;
+    let copy = world.fork();
+    let other = crate::history::History { place: "other".into(), ..world.history() };
+    crate::create::run(&copy.job(0).0, &other, &world, Default::default()).await.unwrap();
+    world.take_over().await.unwrap();
+
+    crate::prune::run(&copy.job(0).0, &other, keeping_one()).await.unwrap();
+
+    world.bucket(0).delete(&crate::manifest::path(&id, crate::manifest::MANIFEST)).await.unwrap();
+    assert_eq!(world.history().survey(&world.bucket(0)).await.unwrap().vanished, [(id, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_was_pruned_at_another_address_is_not_missed() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let moved = crate::history::History { place: "other".into(), ..world.history() };
+    crate::create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap();
+
+    crate::prune::run(&world.job(0).0, &moved, keeping_one()).await.unwrap();
+
+    for _ in 0..2 {
+        assert_eq!(world.history().survey(&world.bucket(0)).await.unwrap().vanished, []);
+        world.create(1).await.unwrap();
+    }
+    assert_eq!(moved.survey(&world.bucket(0)).await.unwrap().vanished, []);
+}
+
+fn keeping_one() -> crate::prune::Order {
+    let retention = Retention { last: 1, ..Retention::default() };
+    crate::prune::Order { retention, is_cautious: false, is_dry_run: false }
+}
