@@ -42,6 +42,9 @@ const LISTS_MAX: usize = 8;
 const NO_LOCATION: &str = "this peer has no backup location (run `ipfs-cluster-ctl config set backup.location LOCATION`, or use \
                            the peer that has one in its service.json)";
 
+const PRUNE_MET_DAMAGE: &str =
+    "the last prune has found damage in the backups (run `ipfs-cluster-ctl backup verify`, and then `backup prune`)";
+
 /// What [`BackupComponent`] needs.
 #[allow(missing_debug_implementations)] // A clock has no `Debug`.
 pub struct Parts {
@@ -222,8 +225,11 @@ impl BackupComponent {
         let ended = self.carry_out(config, &history, task, reports).await;
         let is_mistake = matches!((task, &ended), (Task::Ordered(BackupOrder::Verify, _), Err(Error::Invalid(_))));
         if let Some((kind, name)) = task.job_kind().and_then(remembered_as).filter(|_| !is_mistake) {
-            let failure =
-                ended.as_ref().err().map(|error| format!("the last {name} has failed: {error} (at {})", history.me));
+            let failure = match (&ended, task) {
+                (Err(error), _) => Some(format!("the last {name} has failed: {error} (at {})", history.me)),
+                (Ok(totals), Task::ScheduledPrune) if totals.objects_damaged > 0 => Some(PRUNE_MET_DAMAGE.into()),
+                (Ok(_), _) => None,
+            };
             if let Err(error) = history.set_failure(kind, failure).await {
                 tracing::warn!(%error, "the cluster cannot remember how the {name} has ended");
             }

@@ -164,7 +164,8 @@ async fn update_plans(
     if !is_scheduled {
         return Ok(false);
     }
-    let has_begun = remembered.last_finished(&history.place).is_some() || history.inherited.is_some();
+    let has_backups = |place: &String| remembered.last_finished(place).is_some();
+    let has_begun = history.own_places(remembered).iter().any(has_backups) || history.inherited.is_some();
     if !has_begun && is_empty(this).await? {
         return Ok(false);
     }

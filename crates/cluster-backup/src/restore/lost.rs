@@ -3,7 +3,7 @@
 
 use super::PINS_AT_ONCE;
 use super::claims::Claims;
-use super::pins::Restorer;
+use super::pins::{Content, Restorer};
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
@@ -52,7 +52,7 @@ pub(crate) async fn run(
                 match restorer.saved_versions(&pin)?.is_empty() {
                     true => {}
                     false if is_dry_run => job.note(format!("would restore what {} replaces", pin.cid)).await,
-                    false => restorer.refill(pin, true).await?,
+                    false => restorer.refill(pin, Content::Awaited).await?,
                 }
             }
             Some(lack) => job.pin_failed(&pin, format!("the backups lack its content: {lack}")).await,
@@ -64,7 +64,7 @@ pub(crate) async fn run(
                 restorable.replace(found);
                 job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
             }
-            None => restorer.refill(pin, false).await?,
+            None => restorer.refill(pin, Content::Whole).await?,
         }
         Ok::<_, Error>(())
     };

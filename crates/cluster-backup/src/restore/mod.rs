@@ -13,7 +13,7 @@ pub(crate) mod reader;
 mod records;
 
 use self::claims::Claims;
-use self::pins::Restorer;
+use self::pins::{Content, Restorer};
 use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory, Survey};
@@ -125,7 +125,8 @@ async fn restore_pins(
                     is_awaited &= absent.loss(&catalog, pin).await?.is_none();
                 }
             }
-            restorer.restore(saved, is_awaited, !manifest::lacks_content(file)).await
+            let content = if manifest::lacks_content(file) { Content::Lacking } else { Content::Whole };
+            restorer.restore(saved, if is_awaited { Content::Awaited } else { content }).await
         };
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
         current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;

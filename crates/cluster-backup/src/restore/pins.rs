@@ -30,6 +30,17 @@ pub(super) struct Restorer<'a> {
     pub(super) skips_expired: bool,
 }
 
+/// What a backup says about the content of a pin.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    /// It has had all of it.
+    Whole,
+    /// It was lost already, or had never arrived.
+    Lacking,
+    /// It had never arrived. Only the versions that the pin replaces are expected.
+    Awaited,
+}
+
 /// From the best to the worst.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
@@ -40,14 +51,13 @@ enum Outcome {
 }
 
 impl Restorer<'_> {
-    /// Reports the outcome. Only a failure that is not about this pin is returned. `is_awaited`: its content had never
-    /// arrived. `was_whole`: the backup has had all of it.
-    pub(super) async fn restore(&self, saved: Requests, is_awaited: bool, was_whole: bool) -> Result<()> {
+    /// Reports the outcome. Only a failure that is not about this pin is returned.
+    pub(super) async fn restore(&self, saved: Requests, content: Content) -> Result<()> {
         let Some(pin) = saved.pin() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
             // Nothing says what its shards are. As in an import, an ordinary pin keeps the request.
-            Some(list) if !was_whole && self.catalog.get(list)?.is_none() => {
-                self.restore_requests(Requests::shared(sharded::as_whole(&pin))).await
+            Some(list) if content != Content::Whole && self.catalog.get(list)?.is_none() => {
+                self.restore_requests(Requests::shared(sharded::as_whole(&pin)), content).await
             }
             Some(list) => {
                 self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
@@ -55,26 +65,25 @@ impl Restorer<'_> {
                     _ => Ok(outcome),
                 })
             }
-            None if is_awaited => self.restore_awaited(&pin, saved).await,
-            None => self.restore_requests(saved).await,
+            None if content == Content::Awaited => self.restore_awaited(&pin, saved).await,
+            None => self.restore_requests(saved, content).await,
         };
         self.report(pin, outcome).await
     }
 
     /// Sends the content of a pin of the cluster to its holders, unless one has it. The result is as for a restore.
-    /// `is_awaited`: its content has never arrived, and only the versions that it replaces are expected.
-    pub(super) async fn refill(&self, pin: Pin, is_awaited: bool) -> Result<()> {
+    pub(super) async fn refill(&self, pin: Pin, content: Content) -> Result<()> {
         let outcome = async {
             match self.holders(&Requests::shared(pin.clone()), &pin).await? {
                 (_, true) => Ok(Outcome::Unchanged),
                 (holders, false) if holders.is_empty() => {
                     Err(failure("none of its holders answers (start them, or remove those that are lost)".into()))
                 }
-                (holders, false) => self.store(&pin, holders, Vec::new(), true).await,
+                (holders, false) => self.store(&pin, holders, Vec::new(), true, content).await,
             }
         };
         let outcome = match outcome.await {
-            Ok(Outcome::Lacking(_)) if is_awaited => Ok(Outcome::Restored),
+            Ok(Outcome::Lacking(_)) if content == Content::Awaited => Ok(Outcome::Restored),
             outcome => outcome,
         };
         self.report(pin, outcome).await
@@ -102,7 +111,7 @@ impl Restorer<'_> {
         if !self.is_dry_run {
             self.rpc.call::<Cluster::RecordAwaited>(Target::Local, pin.clone()).await?;
         }
-        let outcome = self.restore_requests(saved).await?;
+        let outcome = self.restore_requests(saved, Content::Awaited).await?;
         let Outcome::Lacking(lack) = &outcome else { return Ok(outcome) };
         // It can have arrived after the backup.
         if self.rpc.call::<Cluster::WasComplete>(Target::Local, pin.clone()).await? {
@@ -130,7 +139,7 @@ impl Restorer<'_> {
                 part.options.shard_size = self.size_of(part.cid)?;
             }
             let held = Requests { by_owner: [(hold.owner.clone(), part.clone())].into(), allocations: Vec::new() };
-            outcome = outcome.max(self.restore_requests(held).await?);
+            outcome = outcome.max(self.restore_requests(held, Content::Whole).await?);
         }
         if !self.is_dry_run {
             let order = ShardedOrder {
@@ -166,7 +175,7 @@ impl Restorer<'_> {
             .sum()
     }
 
-    async fn restore_requests(&self, saved: Requests) -> Result<Outcome> {
+    async fn restore_requests(&self, saved: Requests, content: Content) -> Result<Outcome> {
         let Some(combined) = saved.pin() else { return Ok(Outcome::Unchanged) };
         let existing = self.existing(&combined).await?;
         let mut to_log: Vec<_> =
@@ -186,7 +195,7 @@ impl Restorer<'_> {
             // If the pin exists, none of its holders is left. Logging a request again moves it.
             to_log.extend(existing.by_owner.clone().pop_first());
         }
-        self.store(&pin, holders, to_log, existing.cid().is_some()).await
+        self.store(&pin, holders, to_log, existing.cid().is_some(), content).await
     }
 
     /// Logs requests for content that these peers have already.
@@ -211,6 +220,7 @@ impl Restorer<'_> {
         holders: Vec<PeerId>,
         to_log: Vec<(Owner, Pin)>,
         existed: bool,
+        content: Content,
     ) -> Result<Outcome> {
         let claim = self.claims.claim(self.catalog, pin).await?;
         let placed = preferring_former_holders(pin.clone());
@@ -225,6 +235,10 @@ impl Restorer<'_> {
         let lack = reader.lack();
         drop(claim);
         let replaced = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { Vec::new() };
+        // If the backup does not say which it is, a pin that exists has its own history.
+        if lack.is_some() && (content == Content::Whole || content == Content::Lacking && !existed) {
+            self.record_loss(pin).await?;
+        }
         ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
@@ -233,11 +247,19 @@ impl Restorer<'_> {
         for (old, lack) in replaced {
             match lack {
                 None => ingest.keep_replaced(&old).await?,
-                Some(lack) if self.was_complete(&old).await? => loss = Some(failure(lacks_both(&old, &lack))),
+                Some(lack) if self.was_complete(&old).await? => {
+                    self.record_loss(&old).await?;
+                    loss = Some(failure(lacks_both(&old, &lack)));
+                }
                 Some(_) => {}
             }
         }
         loss.map_or(Ok(lack.map_or(Outcome::Restored, Outcome::Lacking)), Err)
+    }
+
+    /// Without the record, the cluster would take the content for one that has never arrived, and its next backup for complete.
+    async fn record_loss(&self, pin: &Pin) -> Result<()> {
+        Ok(self.rpc.call::<Cluster::RecordComplete>(Target::Local, pin.clone()).await?)
     }
 
     async fn was_complete(&self, version: &Pin) -> Result<bool> {

@@ -230,6 +230,45 @@ fn proc_a_pin_whose_content_has_never_arrived_is_no_loss_after_a_restore_either(
 }
 
 #[test]
+fn proc_content_that_a_restore_lacks_is_lost_also_in_a_cluster_that_is_older_than_its_pin() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [standby, first] = [(); 2].map(|()| Cluster::start("crdt", 1, &in_folder(folder.path())));
+    standby.add(1, 1_000, "--name=own");
+    until(&standby.peers[0], &["du"], |largest| largest.contains("own"));
+    first.add(2, 1_000, "--name=file");
+    first.ctl(0, "backup create");
+    for name in ["packs", "index"] {
+        fs::remove_dir_all(folder.path().join(name)).expect("removed");
+    }
+
+    standby.ctl(3, "backup restore");
+
+    let made = standby.ctl(3, "backup create --take-over");
+    assert!(made.contains("INCOMPLETE"), "{made}");
+}
+
+#[test]
+fn proc_health_reports_damage_that_only_a_scheduled_prune_has_met() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let [large, small] = [(1, 900_000), (2, 1_000)].map(|(seed, bytes)| cluster.add(seed, bytes, "--name=file"));
+    for files in [&large, &small] {
+        cluster.ctl(0, "backup create");
+        unpin(&cluster, files);
+    }
+    for pack in fs::read_dir(folder.path().join("packs")).expect("a folder") {
+        let path = pack.expect("an entry").path();
+        fs::write(&path, vec![0; fs::read(&path).expect("read").len()]).expect("written");
+    }
+    cluster.ctl(3, "backup prune --keep 1");
+
+    let settings = "backup.interval 1s backup.check_interval 0 backup.keep 1000";
+    cluster.ctl(0, &format!("config set backup.location {} {settings}", folder.path().display()));
+
+    until(&cluster.peers[0], &["health"], |health| health.contains("the last prune has found damage"));
+}
+
+#[test]
 fn proc_a_direct_pin_does_not_pass_for_the_recursive_one_of_a_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
