@@ -2,6 +2,7 @@
 //! statuses at the other peers show the rest.
 
 use super::Health;
+use crate::census::links::Stores;
 use crate::census::{Asked, Question, Tally};
 use crate::usage::known;
 use cluster_component::errors::ClusterError;
@@ -13,8 +14,10 @@ use cluster_core::pinset::sharded::Whole;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::health::{BelowMinimum, Copying};
+use cluster_types::integrity::StoredLinks;
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, Placement, Timestamp, TrackerStatus, Waiting};
 use futures::StreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +27,7 @@ const QUEUED_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of failed and queued pins that are examined.
 const PINS_MAX: usize = 100_000;
 
-/// The maximum number of pins below their minimum that are examined for the oldest one and their size.
+/// The maximum number of pins below their minimum that are examined for the oldest one and their size, or for their root block.
 const EXAMINED_MAX: usize = 1_000;
 
 /// The time that a new pin has to reach its peers, and to show progress there.
@@ -125,6 +128,7 @@ impl Health {
         pause_max: Option<Duration>,
     ) -> Result<bool, ClusterError> {
         let (now, mut examined) = (self.clock.now().wall, 0);
+        let mut roots_left = EXAMINED_MAX;
         let (mut pages, mut answering) =
             (self.rpc.stream::<Cluster::StatusAll>(Target::Local, statuses), facts.up().copied().collect());
         loop {
@@ -143,7 +147,8 @@ impl Health {
             page.iter()
                 .filter_map(|item| Some((item.cid?, item)))
                 .for_each(|(cid, item)| copies.count_statuses(cid, item));
-            let incomplete = blocking(|| self.incomplete_among(&page, facts, now))?;
+            let mut incomplete = blocking(|| self.incomplete_among(&page, facts, now))?;
+            self.find_lost_among_new(&mut incomplete, &answering, &mut roots_left).await;
             // Former holders keep their copies until the new ones are complete, as during a drain.
             let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
             let survey = self.census.quick_survey(&mut answering, &cids).await;
@@ -181,17 +186,26 @@ impl Health {
         for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
             if let Some(pin) = self.state.get(&cid)? {
                 let age = now.saturating_since(self.wanted_since(&pin)?);
-                incomplete.extend(Incomplete::of(pin, item, facts, age));
+                let was_held = known::size(&*self.state, &pin)?.is_some();
+                incomplete.extend(Incomplete::of(pin, item, facts, age, was_held));
             }
         }
         Ok(incomplete)
     }
 
+    /// Content that a holder has had can still be stored when it is pinned again. It is not, if no peer has its root block.
+    async fn find_lost_among_new(&self, pins: &mut [Incomplete], peers: &BTreeSet<PeerId>, roots_left: &mut usize) {
+        let mut asked = Vec::from_iter(pins.iter_mut().filter(|it| it.is_new && it.was_held).take(*roots_left));
+        *roots_left -= asked.len();
+        let roots = Vec::from_iter(asked.iter().map(|it| it.pin.cid));
+        for (it, root) in asked.iter_mut().zip(Stores::new(&self.census, peers.iter().copied()).ask(&roots).await) {
+            it.is_new = root != StoredLinks::Absent;
+        }
+    }
+
     fn count_incomplete(&self, copies: &mut Copies, mut it: Incomplete, survey: &Tally) -> Result<(), ClusterError> {
         let surveyed = survey.of(&it.pin.cid);
         it.is_new &= surveyed.iter().all(|copy| copy.state != CopyState::KeptDamaged);
-        // Content has a size once a holder has had it. Its progress can be that of the blocks that are left.
-        it.is_arriving &= known::size(&*self.state, &it.pin)?.is_none();
         if !(it.is_new && it.is_arriving) {
             let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
             let has_never_arrived = found == 0 && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;
@@ -253,13 +267,15 @@ struct Incomplete {
     needed: usize,
     /// Whether it is new, and has not failed anywhere.
     is_new: bool,
-    /// Whether a peer has received blocks of it.
+    /// Whether it has just been made, or a peer has received blocks of it.
     is_arriving: bool,
+    /// Whether a holder has had its content.
+    was_held: bool,
 }
 
 impl Incomplete {
-    /// `None` also for a new pin that has just been made, or that one of its peers holds.
-    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, age: Duration) -> Option<Self> {
+    /// `None` also for a new pin that one of its peers holds, or that has just been made for new content.
+    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, age: Duration, was_held: bool) -> Option<Self> {
         let placement = Placement::of(&pin)?;
         let (possible, needed, mut holders) = (facts.copies(&placement), needed(&placement), facts.holders(&placement));
         holders.retain(|peer| item.peer_map.get(peer).is_none_or(|at| !at.status.intersects(FAILED | ON_ITS_WAY)));
@@ -271,8 +287,10 @@ impl Incomplete {
         // The attempt that is under way is counted, too.
         let has_failed = item.peer_map.values().any(|at| at.status.intersects(FAILED) || at.attempt_count > 1);
         let is_new = !has_failed && age < NEW_FOR;
-        let is_arriving = item.peer_map.values().any(|at| at.progress.is_some_and(|got| got.blocks + got.bytes > 0));
-        let is_getting = is_new && (age < BEGUN_WITHIN || !holders.is_empty());
+        let has_progress = item.peer_map.values().any(|at| at.progress.is_some_and(|got| got.blocks + got.bytes > 0));
+        // The progress of content that was held can be that of the blocks that are left.
+        let is_arriving = age < BEGUN_WITHIN || has_progress && !was_held;
+        let is_getting = is_new && (age < BEGUN_WITHIN && !was_held || !holders.is_empty());
         (copies::count(&holders, Counting::Readable) < needed && !is_getting).then_some(Self {
             pin,
             holders,
@@ -280,6 +298,7 @@ impl Incomplete {
             needed,
             is_new,
             is_arriving,
+            was_held,
         })
     }
 }

@@ -183,6 +183,8 @@ fn a_young_pin_that_has_lost_its_copy_is_not_ok_by_the_progress_of_its_next_atte
         cluster.peers[1].daemon.replace();
         cluster.run(30);
 
-        assert_ne!(cluster.verdict().0, Condition::Ok);
+        assert_eq!(cluster.verdict().0, Condition::Critical);
+        cluster.pin_at(0, 1, cluster.id(1));
+        assert_eq!(cluster.verdict().0, Condition::Critical, "a renewal does not make it new");
     }
 }
