@@ -54,11 +54,11 @@ pub struct DrainProgress {
     pub unknown: bool,
     /// The drain state.
     pub state: DrainState,
-    /// Whether it leaves the cluster once it is drained.
+    /// Whether it leaves the cluster once it is drained. For one that is no member: false if an import has only left it out.
     pub removes: bool,
     /// When it began.
     pub started_at: Timestamp,
-    /// Pins that too few other peers hold completely.
+    /// Pins that too few other peers hold completely. For a peer that has left: not 0 if its drain has not reported its end.
     pub pins_left: u64,
     /// Pins that were handed over since the beginning.
     pub pins_done: u64,

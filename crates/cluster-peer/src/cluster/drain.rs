@@ -143,11 +143,14 @@ impl MainCluster {
             let _its_worker_retries = Box::pin(self.finish_removals()).await;
         }
         let state = if has_left { DrainState::Drained } else { DrainState::None };
-        let (peername, removes) = (self.roster.name_of(&peer), has_left);
+        let peername = self.roster.name_of(&peer);
+        let removes = self.was_removed(peer).await?;
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
         let is_member = !has_left && !unknown;
         let Loss { only_copies, doubts } = self.loss_without(peer, is_member).await?;
+        let is_cut_short = has_left && self.roster.draining().contains(&peer) && !self.roster.has_said_drained(&peer);
+        let pins_left = if is_cut_short { only_copies.max(1) } else { 0 };
         let waiting = doubts.into_iter().map(Waiting::without_pins).collect();
         Ok(DrainProgress {
             peer: Some(peer),
@@ -157,6 +160,7 @@ impl MainCluster {
             unknown,
             state,
             removes,
+            pins_left,
             ..DrainProgress::default()
         })
     }

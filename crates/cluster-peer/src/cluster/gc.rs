@@ -3,14 +3,13 @@
 use super::MainCluster;
 use crate::first_pinset;
 use crate::former::{self, List};
-use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::replaced;
 use cluster_types::health::PinsetState;
-use cluster_types::{Cid, Edit, GlobalRepoGc, PeerId, PinType, RepoGc, Timestamp, TrackerStatus, Waiting};
+use cluster_types::{Cid, GlobalRepoGc, PeerId, PinType, RepoGc, Timestamp, TrackerStatus, Waiting};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
@@ -21,9 +20,6 @@ use std::time::Duration;
 /// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
 const UNPINNED_WITHIN: Duration = Duration::from_secs(2);
 const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
-
-/// The beginning of the keys of records. The ID of a peer follows, and the value is the time in Unix seconds, as text.
-const REMOVED: &str = "removed/";
 
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
@@ -100,7 +96,7 @@ impl MainCluster {
         let store = &*self.parts.store;
         let Some(since) = blocking(|| former::since(store))? else { return Ok(()) };
         if !self.is_former_pinset_back(since).await? {
-            let earlier_members = self.unremoved_witnesses(since).await?;
+            let earlier_members = self.unremoved_witnesses().await?;
             tracing::warn!(
                 ?earlier_members,
                 "the content from before `state cleanup` or `state import` stays until the pinset is back, from a member \
@@ -188,7 +184,7 @@ impl MainCluster {
     /// all the time.
     async fn is_former_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
         let witnesses = blocking(|| former::witnesses(&*self.parts.store))?;
-        let members = self.unremoved_witnesses(lost_at).await?;
+        let members = self.unremoved_witnesses().await?;
         if !self.have_same_pinset(members.clone()).await || !self.is_pinset_back(lost_at).await? {
             return Ok(false);
         }
@@ -197,31 +193,14 @@ impl MainCluster {
         Ok(self.has_kept(Timestamp::ZERO)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
     }
 
-    /// The earlier members that have not left. An import can begin a raft cluster without them, which removes nobody.
-    async fn unremoved_witnesses(&self, lost_at: Timestamp) -> Result<Vec<PeerId>, ClusterError> {
-        let store = &*self.parts.store;
-        let needs_record =
-            self.parts.consensus.leadership() != Leadership::EveryPeer && blocking(|| former::is_imported(store))?;
-        let removals = blocking(|| self.state.records(REMOVED))?;
-        let is_recorded = |peer: &PeerId| {
-            let secs = removals.get(&format!("{REMOVED}{peer}")).and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-            secs >= Some(lost_at.unix_secs())
-        };
+    /// The earlier members that were not removed.
+    async fn unremoved_witnesses(&self) -> Result<Vec<PeerId>, ClusterError> {
+        let witnesses = blocking(|| former::witnesses(&*self.parts.store))?;
         let mut members = Vec::new();
-        for peer in blocking(|| former::witnesses(store))?.members.iter().filter_map(|id| id.parse::<PeerId>().ok()) {
-            let is_removed = self.roster.has_left(&peer).await? && (!needs_record || is_recorded(&peer));
-            members.extend((!is_removed).then_some(peer));
+        for peer in witnesses.members.iter().filter_map(|id| id.parse::<PeerId>().ok()) {
+            members.extend((!self.was_removed(peer).await?).then_some(peer));
         }
         Ok(members)
-    }
-
-    /// With raft, only this tells a peer that an operator has removed from one that an import has left out.
-    pub(super) async fn record_removal(&self, peer: PeerId) -> Result<(), ClusterError> {
-        if self.parts.consensus.leadership() == Leadership::EveryPeer {
-            return Ok(());
-        }
-        let secs = self.parts.clock.now().wall.unix_secs().to_string();
-        self.pin_log.log_records(vec![Edit::Record(format!("{REMOVED}{peer}"), Some(secs.into()))]).await
     }
 
     /// Without other members they cannot return, and the operator chooses what takes their place.

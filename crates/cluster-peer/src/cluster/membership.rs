@@ -8,7 +8,8 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{
     Cluster as ClusterRpc, Consensus as ConsensusRpc, PinTracker as TrackerRpc, RpcError, RpcErrorKind, Target,
 };
-use cluster_types::{DrainOrder, Multiaddr, PeerId, PeerInfo};
+use cluster_component::tasks::blocking;
+use cluster_types::{DrainOrder, Edit, Multiaddr, PeerId, PeerInfo};
 use futures::StreamExt;
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
@@ -144,9 +145,7 @@ impl MainCluster {
             return Err(ClusterError::Invalid("cannot remove ourselves from a 1-peer cluster".into()));
         }
         self.check_majority_without(peer).await?;
-        if let Err(error) = self.record_removal(peer).await {
-            tracing::warn!(%peer, %error, "cannot record the removal: content from before an import can stay until it is repeated");
-        }
+        self.record_removal(peer).await;
         let is_gone = !members.contains(&peer) && !self.census.answers(&peer).await;
         // With crdt, this peer may not have received a ping of the other one yet.
         let is_member = members.contains(&peer) || !is_gone && !self.roster.has_left(&peer).await?;
@@ -154,6 +153,30 @@ impl MainCluster {
             return Ok(());
         }
         self.remove_at_once(peer, is_gone).await
+    }
+
+    /// Whether a peer was removed, or has left. An import can begin a raft cluster without some members, which removes nobody.
+    pub(super) async fn was_removed(&self, peer: PeerId) -> Result<bool, ClusterError> {
+        let is_recorded = match self.removal_record(peer) {
+            Some((key, value)) => blocking(|| self.state.record(&key))? == Some(value),
+            None => true,
+        };
+        Ok(is_recorded && self.roster.has_left(&peer).await?)
+    }
+
+    /// Call this before a peer leaves. It can still fail to: the record counts only for a peer that is no member.
+    async fn record_removal(&self, peer: PeerId) {
+        let Some((key, value)) = self.removal_record(peer) else { return };
+        if let Err(error) = self.pin_log.log_records(vec![Edit::Record(key, Some(value))]).await {
+            tracing::warn!(%peer, %error, "cannot record the removal: content from before a cleanup can stay until `peers rm` is repeated");
+        }
+    }
+
+    /// It names the raft cluster, so it does not count in one that an import begins later.
+    fn removal_record(&self, peer: PeerId) -> Option<(String, Vec<u8>)> {
+        let consensus = &self.parts.consensus;
+        let cluster = consensus.cluster_id().unwrap_or_default().to_string();
+        (consensus.leadership() != Leadership::EveryPeer).then(|| (format!("removed/{peer}"), cluster.into_bytes()))
     }
 
     /// With a leader, a removal needs a majority of the members that stay. Without that it would neither end nor be undone,
@@ -297,6 +320,7 @@ impl MainCluster {
         }
         self.hand_over_before_leaving().await;
         let leaving = async {
+            self.record_removal(self.parts.rpc.me()).await;
             let _closed = self.close_for_leaving().await?;
             Ok::<_, ClusterError>(self.parts.consensus.leave(&self.parts.rpc.me()).await?)
         };

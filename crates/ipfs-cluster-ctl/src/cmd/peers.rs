@@ -24,6 +24,9 @@ const PRINTED_EVERY: Duration = Duration::from_secs(15);
 /// How long a peer can fail to report its progress before it counts as gone.
 const SILENT_MAX: Duration = Duration::from_secs(60);
 
+/// A peer leaves, and only then reports that it was drained. That report arrives within this time.
+const REPORTED_WITHIN: Duration = Duration::from_secs(10);
+
 pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure> {
     let Context { client, encoding, .. } = context;
     match command {
@@ -181,7 +184,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
                 return Err(Failure::local("removing the peer", reason));
             }
             eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
-        } else if let Some(loss) = loss(gone).filter(|_| is_unlisted && !force) {
+        } else if let Some(loss) = loss(gone).filter(|_| (is_unlisted || gone.removes) && !force) {
             let reason = format!(
                 "{name} is not a member, but its data can still be needed: {loss}. Start it with `up --join ADDRESS`, or if its \
                  data is lost, pass --force"
@@ -296,6 +299,7 @@ async fn wait_until_drained(client: &Client, peer: &PeerId, is_removed: bool) ->
     let mut printer = Printer::new();
     let mut last = DrainProgress { removes: is_removed, ..DrainProgress::default() };
     let mut silent_since = None::<Instant>;
+    let mut left_since = None::<Instant>;
     let outcome = loop {
         match client.peer_drain_progress(peer).await {
             Ok(DrainProgress { answers: true, state: DrainState::None, .. }) => {
@@ -312,12 +316,16 @@ async fn wait_until_drained(client: &Client, peer: &PeerId, is_removed: bool) ->
                 printer.say(&progress);
                 last = progress;
             }
-            // It has left. Somebody can also have removed it while it was silent.
-            Ok(DrainProgress { state: DrainState::Drained, .. }) => {
-                break match last.removes && (silent_since.is_none() || last.pins_left == 0) {
-                    true => Ok(DrainProgress { state: DrainState::Drained, ..last }),
-                    false => Err(failure(format!("{peer} has left before it was drained: keep its data"))),
-                };
+            // It has left. Somebody who could not reach it can also have removed it.
+            Ok(gone @ DrainProgress { state: DrainState::Drained, .. }) => {
+                let is_in_doubt =
+                    last.answers && last.state != DrainState::Drained && gone.pins_left + gone.only_copies > 0;
+                if last.removes && !is_in_doubt && (silent_since.is_none() || last.pins_left == 0) {
+                    break Ok(DrainProgress { state: DrainState::Drained, ..last });
+                }
+                if !is_in_doubt || left_since.get_or_insert_with(Instant::now).elapsed() >= REPORTED_WITHIN {
+                    break Err(failure(format!("{peer} has left before it was drained: keep its data")));
+                }
             }
             _ => match client.id().await {
                 // The contacted peer is the one that has left, and has stopped.

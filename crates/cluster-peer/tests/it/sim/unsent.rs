@@ -208,3 +208,23 @@ fn a_peer_that_has_left_undrained_can_be_needed_while_its_successor_is_down() {
     let progress = cluster.ask(1 - successor, move |c| async move { c.peer_drain(gone, None).await }).expect("asked");
     assert!(progress.only_copies > 0 || !progress.waiting.is_empty(), "{progress:?}");
 }
+
+#[test]
+fn a_peer_that_is_removed_during_its_drain_is_not_reported_as_drained() {
+    for raft in [None, Some(founded_by(3))] {
+        let mut cluster = Cluster::of(3, &Setup { raft, ..setup(1, 1) });
+        let gone = cluster.id(2);
+        cluster.pin_at(0, 1, gone);
+        cluster.run(30);
+        cluster.peers[..2].iter().for_each(|peer| peer.daemon.hold(cid(1)));
+        order(&cluster, 2, DrainOrder::Remove);
+        cluster.run(30);
+        cluster.crash(2);
+
+        cluster.ask(1, move |c| async move { c.peer_remove(gone).await }).expect("removed");
+
+        cluster.run(5);
+        let progress = cluster.ask(0, move |c| async move { c.peer_drain(gone, None).await }).expect("asked");
+        assert_eq!((progress.removes, progress.pins_left), (true, 1), "{progress:?}");
+    }
+}

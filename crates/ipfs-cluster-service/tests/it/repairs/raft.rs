@@ -100,22 +100,25 @@ fn proc_the_last_member_continues_with_a_new_one() {
 
 #[test]
 fn proc_a_member_that_an_import_has_left_out_keeps_newer_content_from_collection() {
-    let mut cluster = Cluster::empty("raft", 2);
+    let mut cluster = Cluster::empty("raft", 3);
     let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 6);
     cluster.add(vec![1]);
     cluster.wait_until_pinned();
     cluster.stop(1);
     cluster.run(1, &repair.step(2, "ipfs-cluster-service state export -f pins.json"));
     cluster.restart(1);
-    can_choose(cluster.peer(1), 2);
+    can_choose(cluster.peer(1), 3);
     cluster.add(vec![1]);
+    cluster.add(vec![2]);
     cluster.wait_until_pinned();
     cluster.stop_all();
-    begin_again(&mut cluster, 1, &[]);
-    can_choose(cluster.peer(1), 1);
+    begin_again(&mut cluster, 1, &[2]);
+    can_choose(cluster.peer(1), 2);
 
     cluster.ctl(1, &["ipfs", "gc"]);
 
-    cluster.ctl(1, &["pin", "add", "--no-status", &cluster.files[1].cid]);
+    for file in &cluster.files[1..] {
+        cluster.ctl(1, &["pin", "add", "--no-status", &file.cid]);
+    }
     cluster.read_everything();
 }
