@@ -1,7 +1,7 @@
 //! Makes a backup: copies the pinset to a temporary file, uploads the blocks that the location lacks, and then the pins
 //! and the manifest. Every pack that was uploaded counts for the next backup, which so continues an interrupted one.
 
-use crate::catalog::{Catalog, Purpose};
+use crate::catalog::{self, Catalog, Placed, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{self, History, Kind, Memory};
 use crate::job::Job;
@@ -55,6 +55,9 @@ struct Creation<'a, S> {
     nodes_incomplete: Spool,
     /// A pin whose content was gone before it could be saved.
     left_out: Cell<Option<Pin>>,
+    /// The blocks of the backup so far, and their size.
+    counted: RefCell<Table>,
+    content_bytes: Cell<u64>,
 }
 
 pub(crate) async fn run(
@@ -101,6 +104,8 @@ pub(crate) async fn run(
         nodes: Spool::new(job)?,
         nodes_incomplete: Spool::new(job)?,
         left_out: Cell::default(),
+        counted: Table::new(&job.scratch)?.into(),
+        content_bytes: Cell::default(),
     };
     let save = async |packer: &Packer<'_>| {
         this.save_all(packer, pins, listed).await?;
@@ -135,7 +140,7 @@ pub(crate) async fn run(
         pins: totals.pins + totals.pins_failed,
         pins_incomplete: totals.pins_failed,
         uploaded_bytes: totals.bytes,
-        content_bytes: Some(this.catalog.packs().iter().filter_map(|pack| pack.needed_bytes).sum()),
+        content_bytes: Some(this.content_bytes.get()),
         sequence,
         files,
         ..Manifest::default()
@@ -334,7 +339,7 @@ impl<S: Source> Creation<'_, S> {
             // In reverse, so that the links of the first block come first.
             for cid in wanted.into_iter().rev() {
                 match self.catalog.get(cid)? {
-                    Some(placed) => walk.follow(&placed),
+                    Some(placed) => self.follow(&mut walk, &placed)?,
                     None => {
                         walk.lacks(cid, &format!("was found at no peer{cause}"));
                         self.absent.add(&Absent::entry(cid))?;
@@ -353,12 +358,21 @@ impl<S: Source> Creation<'_, S> {
             match placed {
                 Some(placed) => {
                     self.catalog.need(&placed);
-                    walk.follow(&placed);
+                    self.follow(walk, &placed)?;
                 }
                 None => wanted.push(cid),
             }
         }
         Ok(wanted)
+    }
+
+    /// A shared block counts once, or many versions of one folder would hide the loss of all other content.
+    fn follow(&self, walk: &mut Walk<'_>, block: &Placed) -> io::Result<()> {
+        walk.follow(block);
+        if self.counted.borrow_mut().insert(&catalog::key(&block.entry.cid), Default::default())? {
+            self.content_bytes.set(self.content_bytes.get() + u64::from(block.entry.length));
+        }
+        Ok(())
     }
 }
 

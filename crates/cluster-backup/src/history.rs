@@ -417,6 +417,10 @@ impl<M: Memory> History<M> {
 }
 
 impl Survey {
+    pub(crate) fn places(&self) -> &[String] {
+        &self.places
+    }
+
     pub(crate) async fn check_is_ours(&self, bucket: &Bucket) -> Result<()> {
         let Some(latest) = self.backups.last().filter(|_| !self.is_ours) else { return Ok(()) };
         let started = bucket.get(&manifest::path(&latest.id, STARTED)).await.ok().flatten().unwrap_or_default();

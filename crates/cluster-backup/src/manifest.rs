@@ -43,7 +43,7 @@ pub(crate) struct Manifest {
     pub(crate) pins: u64,
     pub(crate) pins_incomplete: u64,
     pub(crate) uploaded_bytes: u64,
-    /// The size of the blocks of its pins. A shared block can count for each.
+    /// The size of its distinct blocks. Earlier builds count a shared block for each pin.
     #[serde(default)]
     pub(crate) content_bytes: Option<u64>,
     /// As they are stored.

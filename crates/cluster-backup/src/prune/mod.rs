@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
-use crate::manifest::{self, Flaw, PINS, STARTED, Stored};
+use crate::manifest::{self, ABSENT, Flaw, PINS, STARTED, Stored};
 use crate::partial::Absent;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
@@ -46,7 +46,10 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     all.iter().filter(is_unreadable).try_for_each(Stored::check_manifest)?;
     job.accept();
     let catalog = Catalog::load(job, Purpose::Prune).await?;
-    let mut retained = retained(job, all, order).await;
+    let remembered = history.read().await?;
+    let checks = survey.places().iter().filter_map(|place| remembered.checked(place));
+    let damaged = Vec::from_iter(checks.flat_map(|checked| checked.damaged));
+    let mut retained = retained(job, all, &damaged, order).await;
     if order.is_cautious {
         // It can have been finished by a former owner, and have lost its manifest since.
         let has_pins = |backup: &&Stored| {
@@ -84,11 +87,11 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     Ok(())
 }
 
-/// The finished backups that stay.
-async fn retained<'a>(job: &Job, all: &'a [Stored], order: Order) -> BTreeSet<&'a str> {
+/// The finished backups that stay. One that a check has found `damaged` replaces no complete one.
+async fn retained<'a>(job: &Job, all: &'a [Stored], damaged: &[String], order: Order) -> BTreeSet<&'a str> {
     let describe = |backup: &'a Stored| Finished {
         id: &backup.id,
-        is_complete: backup.summary().state == BackupState::Complete,
+        is_complete: backup.summary().state == BackupState::Complete && !damaged.contains(&backup.id),
         pins: backup.intact_manifest().map(|manifest| manifest.pins),
         content_bytes: backup.intact_manifest().and_then(|manifest| manifest.content_bytes),
     };
@@ -103,8 +106,9 @@ async fn retained<'a>(job: &Job, all: &'a [Stored], order: Order) -> BTreeSet<&'
         let before = kept.len();
         kept.extend(retention::around_shrinkages(&finished));
         kept.extend(finished.iter().filter(|it| it.pins.is_none()).map(|it| it.id));
+        kept.extend(finished.iter().rfind(|it| it.is_complete && it.content_bytes.is_none()).map(|it| it.id));
         if let spared @ 1.. = kept.len() - before {
-            let reason = "the pinset has shrunk sharply after them, or their manifest is damaged";
+            let reason = "the pinset has shrunk sharply after them, or their size is unknown";
             job.note(format!("backups that stay because {reason}: {spared} (`backup prune --keep N` removes them)"))
                 .await;
         }
@@ -133,7 +137,8 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     for backup in backups {
         let absent = Absent::read(job, backup).await?;
         // If its manifest is damaged, its lists still say what can be restored.
-        for file in backup.lists().filter(|file| manifest::has_roots(file)) {
+        // The list of records names no content, but a restore needs it.
+        for file in backup.lists().filter(|file| !file.starts_with(ABSENT)) {
             for pin in backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin) {
                 let key = Walk::key(&pin);
                 if whole.get(&key)?.is_some() {

@@ -232,3 +232,41 @@ fn keeping_one() -> crate::prune::Order {
     let retention = Retention { last: 1, ..Retention::default() };
     crate::prune::Order { retention, is_cautious: false, is_dry_run: false }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_size_of_a_backup_counts_a_shared_block_once() {
+    let world = World::with(&[1, 2]);
+
+    world.create(1).await.unwrap();
+
+    let blocks = std::collections::BTreeMap::from_iter([1, 2].into_iter().flat_map(super::world::blocks_of));
+    let stored = manifest::list(&world.bucket(0)).await.unwrap().remove(0);
+    let size = stored.intact_manifest().and_then(|manifest| manifest.content_bytes);
+    assert_eq!(size, Some(blocks.values().map(|data| data.len() as u64).sum()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_a_check_has_found_damaged_replaces_no_whole_one() {
+    let world = World::with(&[1]);
+    let whole = world.create(1).await.unwrap().id;
+    world.set(&[2]);
+    world.create(1).await.unwrap();
+    world.change(&world.names("packs").await[1], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    assert_eq!(world.verify().await.1, [Complete, Damaged]);
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.finished().await[0], whole);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_pruned_while_the_users_of_a_backup_that_stays_are_damaged() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let lists = world.names(&format!("backups/{}", world.create(1).await.unwrap().id)).await;
+    world.change(lists.iter().find(|name| name.contains(manifest::RECORDS)).unwrap(), |bytes| bytes[2] ^= 1).await;
+
+    world.prune(1).await.unwrap_err();
+
+    assert_eq!(world.finished().await.len(), 2);
+}
