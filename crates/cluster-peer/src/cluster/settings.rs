@@ -12,9 +12,10 @@ use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_types::denylist::{Denylist, DenylistReport};
-use cluster_types::settings::{MemberValue, SettingsChange, SettingsReport, UsedValues};
+use cluster_types::settings::{MemberValue, Origin, Setting, SettingsChange, SettingsReport, UsedValues};
 use cluster_types::{Edit, PeerId, Requests};
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ impl SharedSettings for MainCluster {
         self.wait_while(Self::awaits_pinset).await?;
         self.check_first_pinset()?;
         self.parts.consensus.wait_for_sync().await?;
+        self.check_replaces_no_group(&change).await?;
         let decide = async |[]: [Requests; 0]| {
             let records = blocking(|| self.state.records(Settings::PREFIX))?;
             let (edits, keys) = self.parts.settings.edits(&change, &records).map_err(invalid)?;
@@ -98,6 +100,40 @@ impl MainCluster {
         let _the_worker_reports_it = self.load_settings();
         let retries = Backoff::new(LOADED_EVERY, 30 * LOADED_EVERY);
         tasks.spawn_worker("cluster-settings", &self.parts.clock, retries, Box::new(Loading(Arc::clone(self))));
+    }
+
+    /// The first change of a group takes its other keys from this peer. That must not replace what only another member has
+    /// configured, such as the schedule and the retention of its backups.
+    async fn check_replaces_no_group(&self, change: &SettingsChange) -> Result<(), ClusterError> {
+        self.load_settings()?;
+        let given = change.iter().filter(|(_, value)| !value.is_null());
+        let named = BTreeSet::from_iter(given.filter_map(|(typed, _)| self.parts.settings.find(typed).ok()));
+        let own = self.parts.settings.list();
+        let is_unconfigured = |group: &String| own.iter().any(|it| it.key == *group && it.origin == Origin::Default);
+        let groups = own.iter().filter(|it| named.contains(&it.key)).map(|it| &it.group);
+        let groups = BTreeSet::from_iter(groups.filter(|group| is_unconfigured(group)));
+        let is_implied = |setting: &&Setting| groups.contains(&setting.group) && !named.contains(&setting.key);
+        if !own.iter().any(|setting| is_implied(&setting)) {
+            return Ok(());
+        }
+        let all = self.compare_settings().await?.settings;
+        for first in all.iter().filter(|it| groups.contains(&it.key)) {
+            for member in &first.differs {
+                let differs =
+                    |it: &&Setting| it.group == first.key && it.differs.iter().any(|at| at.peer == member.peer);
+                let keys = Vec::from_iter(all.iter().filter(is_implied).filter(differs).map(|it| it.key.as_str()));
+                if !keys.is_empty() {
+                    return Err(ClusterError::Invalid(format!(
+                        "this would replace {} of the member {}, which has its own {}: send the command to that member, or set \
+                         these keys too",
+                        keys.join(", "),
+                        member.peername,
+                        first.key
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// A machine that joins has the defaults for all that is only in the files of the others.

@@ -103,6 +103,18 @@ fn a_setting_applies_at_every_member_with_the_answer_and_until_it_is_removed() {
 }
 
 #[test]
+fn a_peer_with_the_defaults_does_not_replace_the_other_keys_of_a_group_at_a_member() {
+    let cluster = Cluster::from_seed(1, vec![setup(-1, -1), setup(1, 2)]);
+    cluster.run(30);
+
+    let error = change(&cluster, 0, json!({"replication_factor_max": -1})).expect_err("refused").to_string();
+
+    assert!(error.contains("would replace cluster.replication_factor_min"), "{error}");
+    change(&cluster, 1, json!({"replication_factor_max": 3})).expect("changed");
+    assert_eq!(copies_of_new_pin(&cluster, 0, 1), (1, 3));
+}
+
+#[test]
 fn a_change_with_one_invalid_part_changes_nothing() {
     let cluster = Cluster::of(1, &setup(-1, -1));
     for (mut asked, error) in [
