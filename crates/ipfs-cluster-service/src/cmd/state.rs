@@ -120,12 +120,10 @@ fn import(folder: &Folder, args: &Import, force: bool) -> Result<(), Failure> {
     };
     let configuration = load(folder)?;
     for text in args.allocations.iter().filter(|text| cluster_types::peer_id::parse(text).is_err()) {
-        eprintln!("warning: {text:?} in --allocations is ignored, because it is not the ID of a peer");
+        tracing::warn!("{text:?} in --allocations is ignored, because it is not the ID of a peer");
     }
     if args.replication_min.min(args.replication_max) < 0 {
-        eprintln!(
-            "warning: a replication factor below 1 is ignored (after the import, use `ipfs-cluster-ctl pin set`)"
-        );
+        tracing::warn!("a replication factor below 1 is ignored (after the import, use `ipfs-cluster-ctl pin set`)");
     }
     let overrides = Overrides::new(args.replication_min, args.replication_max, &args.allocations)
         .with_defaults(configuration.cluster.default_factors());
