@@ -146,7 +146,9 @@ impl BlockAdder {
         lines: &mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
-        let mut shards = Shards::begin(self.for_user.clone(), self.tasks.clone(), self.owner(), params).await?;
+        let mut shards =
+            Shards::begin(self.for_user.clone(), self.tasks.clone(), Arc::clone(&self.clock), self.owner(), params)
+                .await?;
         let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), lines, &self.tasks);
         entries.connector = Some(&*self.connector);
         let roots = entries.read(parts).await;
@@ -165,7 +167,7 @@ impl BlockAdder {
     }
 
     async fn begin(&self, pin: Pin, holders: Vec<PeerId>) -> Result<BlockIngest, ClusterError> {
-        BlockIngest::begin(&self.rpc, &self.for_user, &*self.connector, pin, holders).await
+        BlockIngest::begin(&self.rpc, &self.for_user, Arc::clone(&self.clock), &*self.connector, pin, holders).await
     }
 
     fn owner(&self) -> Owner {

@@ -6,9 +6,17 @@ use super::destinations::Destinations;
 use async_trait::async_trait;
 use cluster_component::component::{BlockLease, Blocks, Ingest, IpfsConnector};
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_types::copies::{self, Counting, PeerCopy};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, Purpose};
 use futures::TryStreamExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a peer of the reference can take to receive a pin, and to pin the blocks that it has stored.
+const REPORTED_WITHIN: Duration = Duration::from_secs(60);
+const ASKED_EVERY: Duration = Duration::from_millis(250);
 
 /// Where stored blocks come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,6 +34,7 @@ pub(super) struct BlockIngest {
     rpc: Rpc,
     /// Calls for the user who owns the requests.
     for_user: Rpc,
+    clock: Arc<dyn Clock>,
     allocations: Vec<PeerId>,
     /// The peers that have stored all blocks. It is empty until these were sent.
     stored: Vec<PeerId>,
@@ -38,6 +47,7 @@ impl BlockIngest {
     pub(super) async fn begin(
         rpc: &Rpc,
         for_user: &Rpc,
+        clock: Arc<dyn Clock>,
         connector: &dyn IpfsConnector,
         pin: Pin,
         holders: Vec<PeerId>,
@@ -46,6 +56,7 @@ impl BlockIngest {
         Ok(Self {
             rpc: rpc.clone(),
             for_user: for_user.clone(),
+            clock,
             allocations,
             stored: Vec::new(),
             _lease: connector.lease(),
@@ -92,7 +103,7 @@ impl BlockIngest {
 
     /// Calls [`protect`] for the peers that have stored the blocks.
     pub(super) async fn protect(&self, pin: &Pin, origin: Origin) -> Result<(), ClusterError> {
-        protect(&self.rpc, pin, &self.stored, origin).await
+        protect(&self.rpc, &*self.clock, pin, &self.stored, origin).await
     }
 }
 
@@ -151,7 +162,13 @@ pub(super) async fn allocate(rpc: &Rpc, pin: Pin) -> Result<Vec<PeerId>, Cluster
 ///
 /// # Errors
 /// If each of them has failed.
-pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Origin) -> Result<(), ClusterError> {
+pub(super) async fn protect(
+    rpc: &Rpc,
+    clock: &dyn Clock,
+    pin: &Pin,
+    stored: &[PeerId],
+    origin: Origin,
+) -> Result<(), ClusterError> {
     // The pin can have other peers than its blocks, which are then the only copy. Their peer gives that up later.
     let mut peers = stored.to_vec();
     peers.sort_by_key(|peer| (pin.is_remote_to(peer), *peer != rpc.me()));
@@ -189,9 +206,31 @@ pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Ori
             Err(error) => failure = Some((peer, error)),
         }
     }
-    let Some((peer, error)) = failure.filter(|_| !is_left_to_tracker) else { return Ok(()) };
     let advice = if origin == Origin::Backup { "restore it again" } else { "add it again" };
-    let text =
-        format!("{} is in the pinset, but the IPFS daemon of {peer} has not pinned it: {error} ({advice})", pin.cid);
+    let text = if is_left_to_tracker {
+        // What has made one holder fail, such as a collection, can have hit the others, which would not say so.
+        let holders = if pin.allocations.is_empty() { &[rpc.me()][..] } else { &pin.allocations };
+        let is_in_doubt = failure.is_some() || holders.iter().any(|peer| !stored.contains(peer));
+        if !is_in_doubt || in_time(clock, REPORTED_WITHIN, wait_for_copy(rpc, clock, pin.cid)).await.is_some() {
+            return Ok(());
+        }
+        format!(
+            "{} is in the pinset, but a holder has failed to store it, and no other one has pinned it yet ({advice})",
+            pin.cid
+        )
+    } else {
+        let Some((peer, error)) = failure else { return Ok(()) };
+        format!("{} is in the pinset, but the IPFS daemon of {peer} has not pinned it: {error} ({advice})", pin.cid)
+    };
     Err(ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text)))
+}
+
+async fn wait_for_copy(rpc: &Rpc, clock: &dyn Clock, cid: Cid) {
+    loop {
+        let status = rpc.call::<Cluster::Status>(Target::Local, cid).await;
+        if status.is_ok_and(|status| copies::count(&PeerCopy::all(&status), Counting::Readable) > 0) {
+            return;
+        }
+        sleep(clock, ASKED_EVERY).await;
+    }
 }

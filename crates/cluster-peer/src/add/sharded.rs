@@ -11,7 +11,7 @@ use cluster_component::component::ChooseOwners;
 use cluster_component::component::{PartsHold, ShardedOrder};
 use cluster_component::errors::ClusterError;
 use cluster_component::patience;
-use cluster_component::ports::Block;
+use cluster_component::ports::{Block, Clock};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_core::pinset::sharded;
@@ -39,6 +39,7 @@ pub(super) struct Shards {
     rpc: Rpc,
     /// Runs the streams, and the withdrawal after the add has ended.
     tasks: TaskScope,
+    clock: Arc<dyn Clock>,
     owner: Owner,
     options: PinOptions,
     limit: u64,
@@ -116,6 +117,7 @@ impl Shards {
     pub(super) async fn begin(
         rpc: Rpc,
         tasks: TaskScope,
+        clock: Arc<dyn Clock>,
         owner: Owner,
         params: &AddParams,
     ) -> Result<Self, ClusterError> {
@@ -128,6 +130,7 @@ impl Shards {
         Ok(Self {
             rpc,
             tasks,
+            clock,
             owner,
             options,
             limit,
@@ -151,7 +154,7 @@ impl Shards {
 
     async fn protect(&self, logged: &Pin, sent: &Pin) -> Result<(), ClusterError> {
         let stored = if sent.kind == PinType::Shard { sent.allocations.clone() } else { vec![self.rpc.me()] };
-        protect(&self.rpc, logged, &stored, Origin::Files).await
+        protect(&self.rpc, &*self.clock, logged, &stored, Origin::Files).await
     }
 
     /// Pins the root of [`finish`](Self::finish).
