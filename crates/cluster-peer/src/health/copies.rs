@@ -2,7 +2,7 @@
 //! statuses at the other peers show the rest.
 
 use super::Health;
-use crate::census::links::Stores;
+use crate::census::links::{Stores, is_stored};
 use crate::census::{Asked, Question, Tally};
 use crate::usage::known;
 use cluster_component::errors::ClusterError;
@@ -10,6 +10,7 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, needed};
+use cluster_core::pinset::complete::Complete;
 use cluster_core::pinset::sharded::Whole;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
@@ -186,20 +187,22 @@ impl Health {
         for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
             if let Some(pin) = self.state.get(&cid)? {
                 let age = now.saturating_since(self.wanted_since(&pin)?);
-                let was_held = known::size(&*self.state, &pin)?.is_some();
-                incomplete.extend(Incomplete::of(pin, item, facts, age, was_held));
+                let record = known::record(&*self.state, &pin)?;
+                incomplete.extend(Incomplete::of(pin, item, facts, age, record));
             }
         }
         Ok(incomplete)
     }
 
-    /// Content that a holder has had can still be stored when it is pinned again. It is not, if no peer has its root block.
+    /// Content that the cluster has had can be stored before a holder has pinned it. It is not, if no peer has its root block,
+    /// and it is not ok either unless one shows that block.
     async fn find_lost_among_new(&self, pins: &mut [Incomplete], peers: &BTreeSet<PeerId>, roots_left: &mut usize) {
-        let mut asked = Vec::from_iter(pins.iter_mut().filter(|it| it.is_new && it.was_held).take(*roots_left));
+        let mut asked = Vec::from_iter(pins.iter_mut().filter(|it| it.is_new && it.was_complete).take(*roots_left));
         *roots_left -= asked.len();
         let roots = Vec::from_iter(asked.iter().map(|it| it.pin.cid));
         for (it, root) in asked.iter_mut().zip(Stores::new(&self.census, peers.iter().copied()).ask(&roots).await) {
             it.is_new = root != StoredLinks::Absent;
+            it.is_arriving &= is_stored(&root);
         }
     }
 
@@ -269,13 +272,13 @@ struct Incomplete {
     is_new: bool,
     /// Whether it has just been made, or a peer has received blocks of it.
     is_arriving: bool,
-    /// Whether a holder has had its content.
-    was_held: bool,
+    /// Whether the cluster has had its content.
+    was_complete: bool,
 }
 
 impl Incomplete {
     /// `None` also for a new pin that one of its peers holds, or that has just been made for new content.
-    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, age: Duration, was_held: bool) -> Option<Self> {
+    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, age: Duration, record: Option<Complete>) -> Option<Self> {
         let placement = Placement::of(&pin)?;
         let (possible, needed, mut holders) = (facts.copies(&placement), needed(&placement), facts.holders(&placement));
         holders.retain(|peer| item.peer_map.get(peer).is_none_or(|at| !at.status.intersects(FAILED | ON_ITS_WAY)));
@@ -288,9 +291,10 @@ impl Incomplete {
         let has_failed = item.peer_map.values().any(|at| at.status.intersects(FAILED) || at.attempt_count > 1);
         let is_new = !has_failed && age < NEW_FOR;
         let has_progress = item.peer_map.values().any(|at| at.progress.is_some_and(|got| got.blocks + got.bytes > 0));
-        // The progress of content that was held can be that of the blocks that are left.
-        let is_arriving = age < BEGUN_WITHIN || has_progress && !was_held;
-        let is_getting = is_new && (age < BEGUN_WITHIN && !was_held || !holders.is_empty());
+        // Content has a size once a holder has had it. Its progress can be that of the blocks that are left.
+        let is_arriving = age < BEGUN_WITHIN || has_progress && record.is_none_or(|it| it.bytes.is_none());
+        let was_complete = record.is_some();
+        let is_getting = is_new && (age < BEGUN_WITHIN && !was_complete || !holders.is_empty());
         (copies::count(&holders, Counting::Readable) < needed && !is_getting).then_some(Self {
             pin,
             holders,
@@ -298,7 +302,7 @@ impl Incomplete {
             needed,
             is_new,
             is_arriving,
-            was_held,
+            was_complete,
         })
     }
 }
