@@ -44,6 +44,9 @@ async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     let mut path = if args.follow { name_path(&args.path)? } else { path(&args.path)? };
     if args.follow {
         path = followed_path(&path).ok_or("only names can be followed: use /ipns/<name>").doing("reading --follow")?;
+        if !can_follow(context).await {
+            return Err(cannot_follow("following the name"));
+        }
         Followed { keep: args.keep.unwrap_or(1), ..Followed::default() }.set(&mut options, &path);
     }
     let pin = context.client.pin_path(&path, &options).await?;
@@ -108,6 +111,15 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
         None => context.client.allocations(&filter).await?,
     };
     show_all(pins.try_filter(|pin| has_name(&pin.options.name)), context.encoding).await
+}
+
+/// The reference takes the entry of a followed name for ordinary metadata. It lacks the route that this asks for.
+pub(super) async fn can_follow(context: &Context) -> bool {
+    !context.client.state_info().await.is_err_and(|error| matches!(error.code(), 404 | 405))
+}
+
+pub(super) fn cannot_follow(doing: &'static str) -> Failure {
+    Failure::local(doing, "this host does not support followed names: upgrade the peer, or use another one")
 }
 
 /// The versions of a followed name, the latest first.

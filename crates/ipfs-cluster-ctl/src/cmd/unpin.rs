@@ -28,6 +28,13 @@ pub(super) async fn run(context: &Context, args: PinRm, named: &Named) -> Result
     if args.dry_run {
         return dry_run(context, &path).await;
     }
+    // Such a host would remove the latest version with all its requests, and the name would stay.
+    if let Some(name) = followed_path(&path)
+        && !pin::can_follow(context).await
+        && !pin::versions(context, &name).await?.is_empty()
+    {
+        return Err(pin::cannot_follow("unpinning the name"));
+    }
     let pin = match named.first_key_value() {
         Some((cid, name)) => context.client.unpin_found(cid, &Traits::named(name)).await?,
         None => context.client.unpin_path(&path).await?,
