@@ -78,6 +78,26 @@ impl Census {
         Ok(copies)
     }
 
+    /// Whether a peer that cannot name its requests has the same pins as this one. The reference gives each change a new time, which its
+    /// status shows. `None`: it does not answer.
+    pub(crate) async fn has_pins_of_same_time(&self, peer: PeerId, cids: &[Cid]) -> Option<Vec<bool>> {
+        let is_same = |info: &PinInfo| {
+            let has_pin = CopyState::of(info.status.status, &info.status.error) != CopyState::Unpinned;
+            let theirs = has_pin.then(|| info.created.unix_secs());
+            self.state.get(&info.cid).is_ok_and(|own| own.map(|pin| pin.timestamp.unix_secs()) == theirs)
+        };
+        let mut same = Vec::new();
+        for cids in cids.chunks(PINS_AT_ONCE) {
+            match self.details(&self.rpc, peer, cids).await {
+                Ok(infos) => blocking(|| same.extend(infos.iter().map(is_same))),
+                // It does not trust this peer, and so ignores its changes.
+                Err(CopyState::Refuses) => same.extend(cids.iter().map(|_| true)),
+                Err(_) => return None,
+            }
+        }
+        Some(same)
+    }
+
     async fn name_daemons(&self, question: Question, peer: PeerId, copies: &mut [PeerCopy]) {
         let me = self.rpc.me();
         let daemon_of = |peer: &PeerId| self.monitor.latest_ping(peer).ipfs_id;

@@ -44,9 +44,8 @@ impl Planner {
         let ask = |peer: PeerId| async move {
             let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
             match in_time(&*self.clock, CALL_TIMEOUT, asking).await? {
-                // The reference and earlier versions cannot say, and neither can a peer that does not trust this one.
-                Err(error) if error.is_unknown_call() => Some(own.clone()),
-                answer => answer.ok(),
+                Err(error) if error.is_unknown_call() => self.census.has_pins_of_same_time(peer, cids).await,
+                answer => Some(Vec::from_iter(own.iter().zip(answer.ok()?).map(|(own, theirs)| *own == theirs))),
             }
         };
         let quorum = self.roster.quorum().await?;
@@ -57,8 +56,8 @@ impl Planner {
             && let Some(answer) = answers.next().await
         {
             answered += usize::from(answer.is_some());
-            for ((votes, own), theirs) in votes.iter_mut().zip(own).zip(answer.iter().flatten()) {
-                *votes += usize::from(own == theirs);
+            for (votes, agrees) in votes.iter_mut().zip(answer.into_iter().flatten()) {
+                *votes += usize::from(agrees);
             }
         }
         if !cids.is_empty() && !quorum.is_reached_by(answered) {

@@ -159,3 +159,46 @@ fn proc_a_direct_pin_at_a_peer_of_the_reference_is_an_error_only_if_its_daemon_l
 
     assert!(has_error());
 }
+
+#[test]
+fn proc_a_peer_of_the_reference_confirms_an_expiry_only_of_the_pin_that_it_has() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [place, _]) = mixed_places(theirs());
+    // So the reference neither ends a pin itself, nor announces the renewal again in time.
+    first.configure(&[], |file| {
+        file["cluster"]["state_sync_interval"] = "1h".into();
+        file["consensus"]["crdt"]["rebroadcast_interval"] = "1h".into();
+    });
+    let mut peers = [Peer::start_by(theirs(), first.path(), &[], READY), Peer::start(place.path())];
+    all_see(&peers, 1);
+    // Each peer ends about half of the pins.
+    let [renewed, ending] =
+        [0..20, 20..40].map(|numbers| Vec::from_iter(numbers.map(|number| cid(number).to_string())));
+    for item in renewed.iter().chain(&ending) {
+        assert_eq!(peers[1].ctl(&["pin", "add", "--no-status", "--expire-in", "25s", item]).code, 0);
+    }
+    agree(&peers, 40);
+    assert!(peers[1].stop().success());
+    for item in &renewed {
+        assert_eq!(peers[0].ctl(&["pin", "add", "--no-status", item]).code, 0);
+    }
+
+    peers[1] = Peer::start(place.path());
+
+    let pins = until(&peers[1], &["pin", "ls"], |pins| ending.iter().any(|item| !pins.contains(item)));
+    assert!(renewed.iter().all(|item| pins.contains(item)), "{pins}");
+}
+
+#[test]
+fn proc_a_name_is_not_followed_at_a_peer_of_the_reference() {
+    let Some(programs) = programs() else { return };
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, _) = mixed_places(theirs());
+    let reference = Peer::start_by(theirs(), first.path(), &[], READY);
+
+    let refused = reference.ctl(&["pin", "add", "--follow", "/ipns/site.example"]);
+
+    assert!(refused.code != 0 && refused.stderr.contains("does not support followed names"), "{refused:?}");
+}
