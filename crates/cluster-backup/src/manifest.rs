@@ -145,12 +145,17 @@ impl Stored {
         let has_size =
             |file: &str| self.objects.get(file).map(|it| it.size) == manifest.files.get(file).map(|it| it.bytes);
         let state = match self.lists().all(has_size) {
-            true if manifest.pins_incomplete == 0 && self.files(NODES_INCOMPLETE).is_empty() => BackupState::Complete,
+            true if self.was_complete() => BackupState::Complete,
             true => BackupState::Incomplete,
             false => BackupState::Damaged,
         };
         let Manifest { pins, pins_incomplete, uploaded_bytes, .. } = *manifest;
         Backup { state, pins, pins_incomplete, uploaded_bytes, ..known }
+    }
+
+    /// Whether its manifest says that it had everything.
+    pub(crate) fn was_complete(&self) -> bool {
+        self.intact_manifest().is_some_and(|it| it.pins_incomplete == 0) && self.files(NODES_INCOMPLETE).is_empty()
     }
 
     /// Whether the content of all pins in this file had never arrived. No other pins of a complete backup lack any.

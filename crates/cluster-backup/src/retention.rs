@@ -18,7 +18,9 @@ pub(crate) struct Retention {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Finished<'a> {
     pub(crate) id: &'a str,
+    /// When it was made.
     pub(crate) is_complete: bool,
+    pub(crate) is_damaged: bool,
     /// `None`: the manifest does not say it.
     pub(crate) pins: Option<u64>,
     pub(crate) content_bytes: Option<u64>,
@@ -33,14 +35,16 @@ impl Retention {
     /// The rules count once for all backups, and once for the complete ones. So the others replace no complete one, and still
     /// do not pile up. `all` begin with the oldest.
     pub(crate) fn kept<'a>(&self, all: &[Finished<'a>]) -> BTreeSet<&'a str> {
-        let ids = |only_complete: bool| {
-            Vec::from_iter(all.iter().rev().filter(|it| it.is_complete || !only_complete).map(|it| it.id))
-        };
-        [ids(true), ids(false)].iter().flat_map(|ids| self.among(ids)).collect()
+        however_damage_ends(all, |all| {
+            let ids = |only_complete: bool| {
+                Vec::from_iter(all.iter().rev().filter(|it| it.is_complete || !only_complete).map(|it| it.id))
+            };
+            [ids(true), ids(false)].iter().flat_map(|ids| self.among(ids)).collect()
+        })
     }
 
-    /// `ids` begin with the latest. Periods go by the dates, and count a second time without the backups that are dated after the
-    /// latest. One period stays in addition, because the date of the latest can be wrong too.
+    /// `ids` begin with the latest. Periods go by the dates, and count back from each backup whose date no later one has reached: any of
+    /// these can be the last with a true one. One period stays in addition, because that date can be wrong too.
     ///
     /// A period keeps each backup after which the dates leave it or step back. So its true last one stays next to any with a wrong
     /// date, and the backup that shows this stays as long: it ends a later period.
@@ -55,10 +59,14 @@ impl Retention {
             (self.yearly, |id| id[..4].into()),
         ];
         let by_date = BTreeSet::from_iter(ids.iter().copied());
+        let mut unreached = Vec::new();
+        for id in ids {
+            unreached.extend(unreached.last().is_none_or(|later| id > later).then_some(*id));
+        }
         let mut kept = BTreeSet::from_iter(ids.iter().copied().take(self.last.max(1) as usize));
         for (count, period) in rules.into_iter().filter(|(count, _)| *count > 0) {
             let mut periods = BTreeSet::new();
-            for until in [by_date.last(), ids.first()].into_iter().flatten() {
+            for until in &unreached {
                 let earlier = by_date.range(..=*until).rev().map(|id| period(id));
                 let mut seen = BTreeSet::new();
                 periods.extend(earlier.filter(|it| seen.insert(it.clone())).take(count as usize + 1));
@@ -75,10 +83,30 @@ impl Retention {
 /// Names the period of an ID.
 type Period = fn(&str) -> String;
 
+/// The backups that stay unless an operator names a number: those around a sharp shrinkage, and those that cannot show one.
+pub(crate) fn spared<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
+    however_damage_ends(all, |all| {
+        let mut kept = around_shrinkages(all);
+        kept.extend(all.iter().filter(|it| it.pins.is_none()).map(|it| it.id));
+        let without_size = || all.iter().filter(|it| it.pins.is_some() && it.content_bytes.is_none());
+        let last = [without_size().next_back(), without_size().rfind(|it| it.is_complete)];
+        kept.extend(last.into_iter().flatten().map(|it| it.id));
+        kept
+    })
+}
+
+/// What a rule keeps if all damage is healed, and if none is. So damage only adds to what stays.
+fn however_damage_ends<'a>(
+    all: &[Finished<'a>],
+    rule: impl Fn(&[Finished<'a>]) -> BTreeSet<&'a str>,
+) -> BTreeSet<&'a str> {
+    &rule(all) | &rule(&Vec::from_iter(all.iter().map(Finished::at_worst)))
+}
+
 /// The backups around each sharp shrinkage: the first that has less than half of the pins or of the content of an earlier one, that
 /// one, and the largest since the previous shrinkage, from which the decline began. With these, the next prune finds the same. An incomplete backup does not stand in for
 /// a complete one.
-pub(crate) fn around_shrinkages<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
+fn around_shrinkages<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
     let mut befores = BTreeSet::new();
     let mut afters = BTreeSet::new();
     let mut kept = BTreeSet::new();
@@ -102,6 +130,12 @@ pub(crate) fn around_shrinkages<'a>(all: &[Finished<'a>]) -> BTreeSet<&'a str> {
 }
 
 impl Finished<'_> {
+    /// One whose manifest is damaged can have been empty.
+    fn at_worst(&self) -> Self {
+        let content_bytes = if self.pins.is_none() { Some(0) } else { self.content_bytes };
+        Self { is_complete: self.is_complete && !self.is_damaged, pins: self.pins.or(Some(0)), content_bytes, ..*self }
+    }
+
     /// Whether it has more than twice the pins or the content of another one.
     fn exceeds(&self, other: &Self) -> bool {
         let is_more =
@@ -121,7 +155,7 @@ mod tests {
     }
 
     fn complete(id: &str) -> Finished<'_> {
-        Finished { id, is_complete: true, pins: Some(1), content_bytes: None }
+        Finished { id, is_complete: true, is_damaged: false, pins: Some(1), content_bytes: None }
     }
 
     fn dates(kept: BTreeSet<&str>) -> Vec<&str> {
@@ -191,6 +225,40 @@ mod tests {
 
                 assert!(is_in_order || ends_of_years.iter().all(|id| left.contains(id)), "{wrong} at {at}: {left:?}");
                 assert!(left.len() <= left_of(&true_ids).len() + 2, "{wrong} at {at}: {left:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_true_days_stay_between_dates_in_the_future_and_in_the_past() {
+        let ids = ids([900, 901, 902, 903, 500, 501, 502, 100]);
+        let all = Vec::from_iter(ids.iter().map(|id| complete(id)));
+
+        let kept = Retention { last: 1, daily: 3, ..Retention::default() }.kept(&all);
+
+        assert!(ids[4..].iter().all(|id| kept.contains(id.as_str())), "{kept:?}");
+    }
+
+    #[test]
+    fn damage_only_adds_to_what_stays() {
+        let ids = ids(0..7);
+        let retention = Retention { last: 1, ..Retention::default() };
+        let kept = |all: &[Finished<'_>]| {
+            BTreeSet::from_iter(retention.kept(all).union(&spared(all)).map(|id| id.to_string()))
+        };
+        let sizes = [None, None, Some(90), Some(100), Some(3), Some(80), Some(80)];
+        for incomplete in 0..1 << ids.len() {
+            let whole = Vec::from_iter(ids.iter().zip(sizes).enumerate().map(|(at, (id, content_bytes))| Finished {
+                is_complete: incomplete >> at & 1 == 0,
+                content_bytes,
+                ..complete(id)
+            }));
+            let all_damaged = Vec::from_iter(whole.iter().map(|it| Finished { is_damaged: true, ..*it }));
+            assert!(kept(&all_damaged).is_superset(&kept(&whole)), "{incomplete:b}");
+            for at in 0..ids.len() {
+                let mut all = whole.clone();
+                all[at] = Finished { is_complete: false, is_damaged: true, pins: None, content_bytes: None, ..all[at] };
+                assert!(kept(&all).is_superset(&kept(&whole)), "{incomplete:b}, without the manifest {at}");
             }
         }
     }

@@ -87,11 +87,12 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     Ok(())
 }
 
-/// The finished backups that stay. One that a check has found `damaged` replaces no complete one.
+/// The finished backups that stay. A check has found those in `damaged` so.
 async fn retained<'a>(job: &Job, all: &'a [Stored], damaged: &[String], order: Order) -> BTreeSet<&'a str> {
     let describe = |backup: &'a Stored| Finished {
         id: &backup.id,
-        is_complete: backup.summary().state == BackupState::Complete && !damaged.contains(&backup.id),
+        is_complete: backup.was_complete(),
+        is_damaged: backup.summary().state == BackupState::Damaged || damaged.contains(&backup.id),
         pins: backup.intact_manifest().map(|manifest| manifest.pins),
         content_bytes: backup.intact_manifest().and_then(|manifest| manifest.content_bytes),
     };
@@ -104,9 +105,7 @@ async fn retained<'a>(job: &Job, all: &'a [Stored], damaged: &[String], order: O
     }
     if order.is_cautious {
         let before = kept.len();
-        kept.extend(retention::around_shrinkages(&finished));
-        kept.extend(finished.iter().filter(|it| it.pins.is_none()).map(|it| it.id));
-        kept.extend(finished.iter().rfind(|it| it.is_complete && it.content_bytes.is_none()).map(|it| it.id));
+        kept.extend(retention::spared(&finished));
         if let spared @ 1.. = kept.len() - before {
             let reason = "the pinset has shrunk sharply after them, or their size is unknown";
             job.note(format!("backups that stay because {reason}: {spared} (`backup prune --keep N` removes them)"))
