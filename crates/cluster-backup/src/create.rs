@@ -240,6 +240,7 @@ impl<S: Source> Creation<'_, S> {
                 self.job
                     .note(format!("{} is saved without all of its content, which has never arrived", pin.cid))
                     .await;
+                self.absent.add(&Absent::awaited_entry(pin.cid))?;
                 self.incomplete.add(&entry)?;
             }
             Some(lack) if self.source.is_pinned(pin.cid).await? => {

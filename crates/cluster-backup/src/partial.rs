@@ -9,14 +9,27 @@ use crate::table::Table;
 use crate::walk::Walk;
 use cluster_types::{Cid, Pin, StateEntry};
 
-/// The blocks that a backup has never had. `None`: it has no such list.
+/// The beginning of the key of a line for a pin whose content had never arrived. Its CID follows.
+const AWAITED: &str = "awaited/";
+
+/// The blocks that a backup has never had, and the pins whose content the cluster had never had. `None`: it has no such list.
 #[derive(Default)]
-pub(crate) struct Absent(Option<Table>);
+pub(crate) struct Absent(Option<Tables>);
+
+struct Tables {
+    blocks: Table,
+    awaited: Table,
+}
 
 impl Absent {
     /// The line for a block.
     pub(crate) fn entry(cid: Cid) -> StateEntry {
         StateEntry::Record(cid.to_string(), Vec::new())
+    }
+
+    /// The line for a pin.
+    pub(crate) fn awaited_entry(cid: Cid) -> StateEntry {
+        StateEntry::Record(format!("{AWAITED}{cid}"), Vec::new())
     }
 
     /// Without its manifest, a backup can lack a part of the list.
@@ -26,21 +39,27 @@ impl Absent {
             return Ok(Self(None));
         }
         let mut blocks = Table::new(&job.scratch)?;
+        let mut awaited = Table::new(&job.scratch)?;
         for file in files {
             for entry in backup.read(&job.bucket, file).await? {
-                if let StateEntry::Record(key, _) = entry
-                    && let Ok(cid) = key.parse()
-                {
-                    blocks.insert(&catalog::key(&cid), Default::default())?;
+                let StateEntry::Record(key, _) = entry else { continue };
+                let (table, cid) = key.strip_prefix(AWAITED).map_or((&mut blocks, &*key), |cid| (&mut awaited, cid));
+                if let Ok(cid) = cid.parse() {
+                    table.insert(&catalog::key(&cid), Default::default())?;
                 }
             }
         }
-        Ok(Self(Some(blocks)))
+        Ok(Self(Some(Tables { blocks, awaited })))
+    }
+
+    pub(crate) fn is_awaited(&self, cid: Cid) -> Result<bool> {
+        let Some(Tables { awaited, .. }) = &self.0 else { return Ok(false) };
+        Ok(awaited.get(&catalog::key(&cid))?.is_some())
     }
 
     /// What the backup had of a pin that lacks content, and the catalog has not.
     pub(crate) async fn loss(&self, catalog: &Catalog, pin: &Pin) -> Result<Option<String>> {
-        let Some(absent) = &self.0 else { return Ok(None) };
+        let Some(Tables { blocks: absent, .. }) = &self.0 else { return Ok(None) };
         let mut walk = Walk::new(catalog, pin);
         while let Some((cid, placed)) = walk.next().await? {
             match placed {

@@ -107,7 +107,7 @@ async fn restore_pins(
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
     let mut absent = Absent::default();
-    if files.iter().any(|file| backup.has_only_awaited(file)) {
+    if files.iter().any(|file| manifest::lacks_content(file)) {
         // Otherwise lost blocks would pass for ones that never arrived.
         verify::list_packs(job).await?;
         absent = job.unless_damaged(Absent::read(job, backup).await).await?.unwrap_or_default();
@@ -119,7 +119,8 @@ async fn restore_pins(
             has_match = true;
         });
         let restore = async |saved: Requests| {
-            let mut is_awaited = backup.has_only_awaited(file);
+            let is_listed = saved.cid().map_or(Ok(false), |cid| absent.is_awaited(cid))?;
+            let mut is_awaited = is_listed || backup.has_only_awaited(file);
             if let Some(pin) = saved.pin().filter(|_| is_awaited) {
                 for pin in restorer.versions.before(&pin).iter().chain([&pin]) {
                     is_awaited &= absent.loss(&catalog, pin).await?.is_none();

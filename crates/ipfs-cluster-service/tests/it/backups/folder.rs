@@ -129,15 +129,22 @@ fn proc_health_reports_scheduled_backups_that_fail_or_lack_content() {
     .expect("written");
     cluster.ctl(0, &format!("pin rm --no-status {UNKNOWN}"));
     cluster.ctl(0, &format!("pin add -f {}", list.display()));
+    let awaited = cluster_testkit::chance::numbered_cid(1);
+    cluster.ctl(0, &format!("pin add --no-status {awaited}"));
+    until(peer, &["backup", "ls"], |list| list.contains("| 3 pins"));
     until(peer, &["health"], |health| health.contains("the last backup is incomplete"));
     until_worker(port, "backup-schedule", (true, true));
     drop(cluster);
     let new = Cluster::start("crdt", 1, &in_folder(&folder));
-    assert!(new.ctl(3, "backup verify").contains("| INCOMPLETE: lacks content of 1 pin | 2 pins |"));
-    assert!(new.ctl(3, "backup restore").contains(&format!("FAILED {UNKNOWN}")));
+    assert!(new.ctl(3, "backup verify").contains("| INCOMPLETE: lacks content of 1 pin | 3 pins |"));
+    let restored = new.ctl(3, "backup restore");
+    assert!(restored.contains(&format!("FAILED {UNKNOWN}")), "{restored}");
+    assert!(!restored.contains(&format!("FAILED {awaited}")), "{restored}");
     assert!(new.ctl(2, "backup create").contains("belongs to another cluster"));
     assert!(new.ctl(3, "backup create --take-over").contains(&format!("FAILED {UNKNOWN}")));
     new.ctl(0, &format!("pin rm {UNKNOWN}"));
+    until(&new.peers[0], &["backup", "create"], |made| made.contains("| complete | 2 pins"));
+    new.ctl(0, &format!("pin rm {awaited}"));
     new.compare(&files);
 }
 
