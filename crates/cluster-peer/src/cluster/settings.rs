@@ -113,10 +113,19 @@ impl MainCluster {
         let groups = own.iter().filter(|it| named.contains(&it.key)).map(|it| &it.group);
         let groups = BTreeSet::from_iter(groups.filter(|group| is_unconfigured(group)));
         let is_implied = |setting: &&Setting| groups.contains(&setting.group) && !named.contains(&setting.key);
-        if !own.iter().any(|setting| is_implied(&setting)) {
+        let implied = Vec::from_iter(own.iter().filter(is_implied).map(|it| it.key.as_str()));
+        if implied.is_empty() {
             return Ok(());
         }
-        let all = self.compare_settings().await?.settings;
+        let SettingsReport { settings: all, unanswered, .. } = self.compare_settings().await?;
+        if let Some(member) = unanswered.iter().find(|member| member.value == SILENT) {
+            return Err(ClusterError::Invalid(format!(
+                "the member {} does not answer, and can have its own values of {}, which this would replace: start it, or set these \
+                 keys too",
+                member.peername,
+                implied.join(", ")
+            )));
+        }
         for first in all.iter().filter(|it| groups.contains(&it.key)) {
             for member in &first.differs {
                 let differs =

@@ -115,6 +115,18 @@ fn a_peer_with_the_defaults_does_not_replace_the_other_keys_of_a_group_at_a_memb
 }
 
 #[test]
+fn a_peer_with_the_defaults_sets_only_a_whole_group_while_a_member_is_down() {
+    let mut cluster = Cluster::from_seed(1, vec![setup(-1, -1), setup(1, 2)]);
+    cluster.run(30);
+    cluster.crash(1);
+
+    let error = change(&cluster, 0, json!({"replication_factor_max": -1})).expect_err("refused").to_string();
+
+    assert!(error.contains("its own values of cluster.replication_factor_min"), "{error}");
+    change(&cluster, 0, json!({"replication_factor_min": 1, "replication_factor_max": 3})).expect("changed");
+}
+
+#[test]
 fn a_change_with_one_invalid_part_changes_nothing() {
     let cluster = Cluster::of(1, &setup(-1, -1));
     for (mut asked, error) in [
