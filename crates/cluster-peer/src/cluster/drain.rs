@@ -149,7 +149,7 @@ impl MainCluster {
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
         let is_member = !has_left && !unknown;
         let Loss { only_copies, doubts } = self.loss_without(peer, is_member).await?;
-        let is_cut_short = has_left && self.roster.draining().contains(&peer) && !self.roster.has_said_drained(&peer);
+        let is_cut_short = has_left && self.roster.was_last_draining(&peer);
         let pins_left = if is_cut_short { only_copies.max(1) } else { 0 };
         let waiting = doubts.into_iter().map(Waiting::without_pins).collect();
         Ok(DrainProgress {

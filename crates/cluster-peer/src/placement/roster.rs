@@ -290,6 +290,12 @@ impl Roster {
         self.monitor.latest_for("ping", peer).is_some_and(|ping| PingNotes::of(&ping.value).left)
     }
 
+    /// Whether its last ping, however old, is from a drain that had not ended.
+    pub(crate) fn was_last_draining(&self, peer: &PeerId) -> bool {
+        let notes = self.monitor.latest_for("ping", peer).map(|ping| PingNotes::of(&ping.value));
+        notes.is_some_and(|notes| notes.draining && !notes.left)
+    }
+
     /// The name of a peer, from its latest ping or its row. Empty if it is not known.
     pub(crate) fn name_of(&self, peer: &PeerId) -> String {
         if *peer == self.me {

@@ -211,7 +211,7 @@ fn a_peer_that_has_left_undrained_can_be_needed_while_its_successor_is_down() {
 
 #[test]
 fn a_peer_that_is_removed_during_its_drain_is_not_reported_as_drained() {
-    for raft in [None, Some(founded_by(3))] {
+    for (raft, silent_secs) in [(None, 0), (None, 120), (Some(founded_by(3)), 0), (Some(founded_by(3)), 120)] {
         let mut cluster = Cluster::of(3, &Setup { raft, ..setup(1, 1) });
         let gone = cluster.id(2);
         cluster.pin_at(0, 1, gone);
@@ -220,6 +220,7 @@ fn a_peer_that_is_removed_during_its_drain_is_not_reported_as_drained() {
         order(&cluster, 2, DrainOrder::Remove);
         cluster.run(30);
         cluster.crash(2);
+        cluster.run(silent_secs);
 
         cluster.ask(1, move |c| async move { c.peer_remove(gone).await }).expect("removed");
 
