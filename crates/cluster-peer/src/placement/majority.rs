@@ -3,6 +3,7 @@
 
 use super::Planner;
 use crate::census::{CALL_TIMEOUT, Question, all_of};
+use cluster_component::component::CatchUp;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
@@ -13,6 +14,15 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeSet;
+
+/// How many members have the same requests for a CID.
+#[derive(Clone, Copy, Default)]
+struct Votes {
+    /// By their digests.
+    exact: usize,
+    /// Also those that show only the time of their pin.
+    all: usize,
+}
 
 impl Planner {
     /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
@@ -38,32 +48,43 @@ impl Planner {
     }
 
     /// Those of these CIDs for which most members have the same requests as this peer. So it lacks no change of them
-    /// that has reached a majority, also if it has just returned from a partition.
+    /// that has reached a majority, also if it has just returned from a partition. Members that cannot name their requests
+    /// count only if all agree: they can have a change of any other member, and not show it.
     pub(crate) async fn confirmed(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
         let own = &self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
+        let compare = |theirs: Vec<_>| Vec::from_iter(own.iter().zip(theirs).map(|(own, theirs)| *own == theirs));
         let ask = |peer: PeerId| async move {
-            let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
-            match in_time(&*self.clock, CALL_TIMEOUT, asking).await? {
-                Err(error) if error.is_unknown_call() => self.census.has_pins_of_same_time(peer, cids).await,
-                answer => Some(Vec::from_iter(own.iter().zip(answer.ok()?).map(|(own, theirs)| *own == theirs))),
+            let digests = |target| self.rpc.call::<Cluster::RequestDigests>(target, cids.to_vec());
+            match in_time(&*self.clock, CALL_TIMEOUT, digests(Target::Peer(peer))).await? {
+                Err(error) if error.is_unknown_call() => {
+                    // An earlier build can keep the time of a pin that it changes, but says which changes it has.
+                    self.consensus.catch_up_with(peer).await.ok().filter(|it| *it != CatchUp::Unanswered)?;
+                    let same_times = self.census.has_pins_of_same_time(peer, cids).await?;
+                    let unchanged = compare(digests(Target::Local).await.ok()?);
+                    Some((false, Vec::from_iter(same_times.into_iter().zip(unchanged).map(|(a, b)| a && b))))
+                }
+                answer => Some((true, compare(answer.ok()?))),
             }
         };
         let quorum = self.roster.quorum().await?;
         let mut answers: FuturesUnordered<_> = quorum.present.iter().copied().map(ask).collect();
-        let mut votes = vec![0; cids.len()];
+        let mut votes = vec![Votes::default(); cids.len()];
+        let is_confirmed = |votes: &Votes| quorum.is_reached_by(votes.exact) || votes.all == quorum.members.max(1);
         let mut answered = 0;
-        while !votes.iter().all(|votes| quorum.is_reached_by(*votes))
+        while !votes.iter().all(is_confirmed)
             && let Some(answer) = answers.next().await
         {
-            answered += usize::from(answer.is_some());
-            for (votes, agrees) in votes.iter_mut().zip(answer.into_iter().flatten()) {
-                *votes += usize::from(agrees);
+            let Some((is_exact, agreements)) = answer else { continue };
+            answered += 1;
+            for (votes, agrees) in votes.iter_mut().zip(agreements) {
+                votes.exact += usize::from(agrees && is_exact);
+                votes.all += usize::from(agrees);
             }
         }
         if !cids.is_empty() && !quorum.is_reached_by(answered) {
             return Err(ClusterError::NotReady("most members do not answer, so this peer removes no pins by itself"));
         }
-        Ok(cids.iter().zip(votes).filter(|(_, votes)| quorum.is_reached_by(*votes)).map(|(cid, _)| *cid).collect())
+        Ok(cids.iter().zip(votes).filter(|(_, votes)| is_confirmed(votes)).map(|(cid, _)| *cid).collect())
     }
 
     /// Those of these CIDs for which all members answer, and have the same requests as this peer.

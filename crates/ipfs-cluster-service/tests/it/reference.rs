@@ -8,6 +8,7 @@ use crate::place::Place;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 const PROGRAMS: &str = "IPFS_CLUSTER_TEST_REFERENCE";
 
@@ -189,6 +190,38 @@ fn proc_a_peer_of_the_reference_confirms_an_expiry_only_of_the_pin_that_it_has()
 
     let pins = until(&peers[1], &["pin", "ls"], |pins| ending.iter().any(|item| !pins.contains(item)));
     assert!(renewed.iter().all(|item| pins.contains(item)), "{pins}");
+}
+
+#[test]
+fn proc_a_peer_of_the_reference_confirms_no_expiry_while_a_member_that_can_have_renewed_the_pin_is_down() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [late, renewing]) = mixed_places(theirs());
+    first.configure(&[], |file| {
+        file["cluster"]["state_sync_interval"] = "1h".into();
+        file["consensus"]["crdt"]["rebroadcast_interval"] = "1h".into();
+    });
+    let mut peers = [Peer::start_by(theirs(), first.path(), &[], READY), late.start(), renewing.start()];
+    all_see(&peers, 2);
+    let items = Vec::from_iter((0..20).map(|number| cid(number).to_string()));
+    for item in &items {
+        assert_eq!(peers[1].ctl(&["pin", "add", "--no-status", "--expire-in", "25s", item]).code, 0);
+    }
+    let expired_at = Instant::now() + Duration::from_secs(25);
+    agree(&peers, 20);
+    assert!(peers[1].stop().success());
+    for item in &items {
+        assert_eq!(peers[2].ctl(&["pin", "set", "--expire-in", "never", item]).code, 0);
+    }
+    until(&peers[0], &["pin", "ls"], |pins| pins.matches("Exp: ∞").count() == 20);
+    assert!(peers[2].stop().success());
+
+    peers[1] = late.start();
+
+    // Nothing shows that a peer has decided against a removal.
+    std::thread::sleep(expired_at.saturating_duration_since(Instant::now()) + Duration::from_secs(15));
+    assert_eq!(pinset(&peers[1]).len(), 20);
 }
 
 #[test]
