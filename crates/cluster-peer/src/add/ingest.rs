@@ -4,19 +4,20 @@
 
 use super::destinations::Destinations;
 use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::{BlockLease, Blocks, Ingest, IpfsConnector};
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::{Clock, in_time, sleep};
+use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
-use cluster_types::copies::{self, Counting, PeerCopy};
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, Purpose};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a peer of the reference can take to receive a pin, and to pin the blocks that it has stored.
+/// How long a peer of the reference can take to receive a pin, and to begin with it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);
-const ASKED_EVERY: Duration = Duration::from_millis(250);
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Where stored blocks come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -208,16 +209,10 @@ pub(super) async fn protect(
     }
     let advice = if origin == Origin::Backup { "restore it again" } else { "add it again" };
     let text = if is_left_to_tracker {
-        // What has made one holder fail, such as a collection, can have hit the others, which would not say so.
-        let holders = if pin.allocations.is_empty() { &[rpc.me()][..] } else { &pin.allocations };
-        let is_in_doubt = failure.is_some() || holders.iter().any(|peer| !stored.contains(peer));
-        if !is_in_doubt || in_time(clock, REPORTED_WITHIN, wait_for_copy(rpc, clock, pin.cid)).await.is_some() {
+        if is_copy_reported(rpc, clock, pin.cid).await {
             return Ok(());
         }
-        format!(
-            "{} is in the pinset, but a holder has failed to store it, and no other one has pinned it yet ({advice})",
-            pin.cid
-        )
+        format!("{} is in the pinset, but no member has pinned it: see `ipfs-cluster-ctl status` ({advice})", pin.cid)
     } else {
         let Some((peer, error)) = failure else { return Ok(()) };
         format!("{} is in the pinset, but the IPFS daemon of {peer} has not pinned it: {error} ({advice})", pin.cid)
@@ -225,12 +220,29 @@ pub(super) async fn protect(
     Err(ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text)))
 }
 
-async fn wait_for_copy(rpc: &Rpc, clock: &dyn Clock, cid: Cid) {
+/// Waits until a member shows a copy. Until then, a collection can have taken blocks, and a holder can have been removed. A first
+/// attempt to pin ends by itself.
+async fn is_copy_reported(rpc: &Rpc, clock: &dyn Clock, cid: Cid) -> bool {
+    let mut pauses = PAUSES;
+    let mut active_at = clock.now().mono;
+    let is_synced = rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await.is_ok();
     loop {
-        let status = rpc.call::<Cluster::Status>(Target::Local, cid).await;
-        if status.is_ok_and(|status| copies::count(&PeerCopy::all(&status), Counting::Readable) > 0) {
-            return;
+        // Somebody has removed it since, or it is a replaced version.
+        if is_synced && rpc.call::<Cluster::Requests>(Target::Local, cid).await.is_ok_and(|all| all.cid().is_none()) {
+            return true;
         }
-        sleep(clock, ASKED_EVERY).await;
+        let status = rpc.call::<Cluster::Status>(Target::Local, cid).await;
+        let members = rpc.call::<Consensus::Peers>(Target::Local, ()).await.unwrap_or_default();
+        let mut all = status.map(|status| PeerCopy::all(&status)).unwrap_or_default();
+        all.retain(|copy| members.contains(&copy.peer));
+        if copies::count(&all, Counting::Readable) > 0 {
+            return true;
+        }
+        if all.iter().any(|copy| copy.state == CopyState::Fetching) {
+            active_at = clock.now().mono;
+        } else if clock.now().mono.saturating_sub(active_at) >= REPORTED_WITHIN {
+            return false;
+        }
+        sleep(clock, pauses.next_pause()).await;
     }
 }

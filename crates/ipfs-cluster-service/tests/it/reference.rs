@@ -225,6 +225,29 @@ fn proc_a_peer_of_the_reference_confirms_no_expiry_while_a_member_that_can_have_
 }
 
 #[test]
+fn proc_an_add_to_a_peer_of_the_reference_succeeds_only_if_that_pins_it() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [place, _]) = mixed_places(theirs());
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peer = place.start();
+    can_choose(&peer, 2);
+    let add = |text: &str| {
+        let file = place.path().join(text);
+        std::fs::write(&file, text).expect("written");
+        peer.ctl(&["add", "-Q", "--replication", "1", "--allocations", &first.id, &file.display().to_string()])
+    };
+
+    let added = add("kept");
+    assert!(first.kubo.world().recursive.contains(added.stdout.trim()), "{added:?}");
+
+    first.kubo.world().refuse_pins = Some("not found".into());
+    let refused = add("collected");
+    assert!(refused.code != 0 && refused.stdout.contains("no member has pinned it"), "{refused:?}");
+}
+
+#[test]
 fn proc_a_name_is_not_followed_at_a_peer_of_the_reference() {
     let Some(programs) = programs() else { return };
     let theirs = || program(&programs, "ipfs-cluster-service");
