@@ -25,15 +25,12 @@ pub(super) async fn run(context: &Context, args: PinRm, named: &Named) -> Result
         return remove_list(context, bulk::read(file)?, &args).await;
     }
     let path = path(&args.path)?;
+    // Such a host would remove the version to which any name leads with all its requests, and the followed name would stay.
+    if followed_path(&path).is_some() && !pin::can_follow(context).await && has_followed_names(context).await? {
+        return Err(pin::cannot_follow("unpinning the name"));
+    }
     if args.dry_run {
         return dry_run(context, &path).await;
-    }
-    // Such a host would remove the latest version with all its requests, and the name would stay.
-    if let Some(name) = followed_path(&path)
-        && !pin::can_follow(context).await
-        && !pin::versions(context, &name).await?.is_empty()
-    {
-        return Err(pin::cannot_follow("unpinning the name"));
     }
     let pin = match named.first_key_value() {
         Some((cid, name)) => context.client.unpin_found(cid, &Traits::named(name)).await?,
@@ -49,6 +46,11 @@ pub(super) async fn run(context: &Context, args: PinRm, named: &Named) -> Result
         eprintln!("The latest version was:");
     }
     finish(context, &pin, &args.wait, Goal::Unpinned).await
+}
+
+async fn has_followed_names(context: &Context) -> Result<bool, ClientError> {
+    let pins = context.client.allocations("").await?;
+    pins.try_any(async |pin| Followed::all(&pin.options).next().is_some()).await
 }
 
 async fn dry_run(context: &Context, path: &str) -> Result<(), Failure> {
