@@ -54,7 +54,6 @@ impl Kind {
 
     fn call(self) -> Result<String, ConnectorError> {
         let codec = match self.codec {
-            dag::RAW => "raw",
             dag::DAG_PB => "dag-pb",
             links::DAG_CBOR => "dag-cbor",
             links::DAG_JSON => "dag-json",
@@ -62,7 +61,8 @@ impl Kind {
             links::CBOR => "cbor",
             links::JSON => "json",
             0x72 => "libp2p-key",
-            other => return Err(unknown("CID codec", other)),
+            // The daemon stores blocks by their hash alone.
+            _ => "raw",
         };
         let hash = match self.hash {
             0x00 => "identity",
@@ -82,17 +82,17 @@ impl Kind {
             0xb220 => "blake2b-256",
             0xb240 => "blake2b-512",
             0xb260 => "blake2s-256",
-            other => return Err(unknown("Multihash type", other)),
+            other => {
+                return Err(ConnectorError::Invalid(format!(
+                    "cannot find name for the blocks' Multihash type: {other:x}"
+                )));
+            }
         };
         let length = self.length;
         // The daemon may answer with another version of the CID. This does not matter, because it stores blocks by
         // their hash alone.
         Ok(format!("block/put?allow-big-block=true&cid-codec={codec}&mhlen={length}&mhtype={hash}&pin=false"))
     }
-}
-
-fn unknown(what: &str, code: u64) -> ConnectorError {
-    ConnectorError::Invalid(format!("cannot find name for the blocks' {what}: {code:x}"))
 }
 
 impl IpfsHttp {
@@ -243,10 +243,11 @@ fn form(blocks: mpsc::Receiver<Block>) -> RequestBody {
 mod tests {
     use super::*;
 
-    /// The adder accepts a CAR file if it finds the links of all blocks.
+    /// A backup has the block of a direct pin, whatever its codec is.
     #[test]
-    fn blocks_of_every_codec_whose_links_are_known_can_be_stored() {
-        for codec in [dag::RAW, dag::DAG_PB, links::DAG_CBOR, links::DAG_JSON, links::CBOR, links::JSON] {
+    fn blocks_of_every_codec_can_be_stored() {
+        const GIT_RAW: u64 = 0x78;
+        for codec in [dag::RAW, dag::DAG_PB, links::DAG_CBOR, links::DAG_JSON, links::CBOR, links::JSON, GIT_RAW] {
             let call = Kind { codec, hash: 0x12, length: 32 }.call();
             assert!(call.is_ok(), "{call:?}");
         }
