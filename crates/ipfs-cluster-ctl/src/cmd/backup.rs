@@ -52,6 +52,11 @@ pub(super) async fn run(context: &Context, command: Backup) -> Result<(), Failur
     progress.done();
     let totals =
         done.ok_or_else(|| Failure::local("waiting for the peer", "its answer ended early: see its log, and retry"))?;
+    if matches!(&command, Backup::Restore(args) if args.lost) {
+        eprintln!(
+            "note: this covers only the losses that the peers have noticed (`ipfs-cluster-ctl verify --all` finds others)"
+        );
+    }
     let lacks = matches!(command, Backup::Verify) && latest != Some(BackupState::Complete);
     if lacks || totals.pins_failed + totals.objects_damaged > 0 { Err(Failure::Shown(NOT_WHOLE)) } else { Ok(()) }
 }
