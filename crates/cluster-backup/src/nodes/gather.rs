@@ -3,7 +3,7 @@
 //! Each backup names the lists of others that it has *merged*. A list that was unreadable or absent is merged when it is back, and
 //! no automatic prune removes it before that.
 
-use super::lists::{Lists, keys_entry, merged_entry};
+use super::lists::{Lists, keys_entry, merged_entry, silence_entry};
 use super::{Nodes, SavedFiles, SavedNode, unseal};
 use crate::encryption::Key;
 use crate::error::Result;
@@ -43,6 +43,11 @@ pub(crate) async fn gather(
         job.object_damaged(format!("the peer {peer}"), problem).await;
     }
     let key_name = job.bucket.key.as_ref().map(Key::name).unwrap_or_default();
+    let silent_before = BTreeSet::from_iter(earlier.iter().filter_map(|(peer, node)| node.silent_since.map(|_| *peer)));
+    earlier.retain(|_, node| !node.is_empty());
+    for node in earlier.values_mut() {
+        node.silent_since.get_or_insert(job.started_at);
+    }
     let ask = async |peer| (peer, source.node_state(peer, &key_name).await);
     for (peer, answer) in join_all(source.members().await?.into_iter().map(ask)).await {
         let is_whole = answer.as_ref().map_or_else(RpcError::is_unknown_call, |state| state.error.is_none());
@@ -55,13 +60,32 @@ pub(crate) async fn gather(
         }
         match answer {
             Ok(state) => {
-                earlier.entry(peer).or_default().failure = None;
+                let saved = earlier.entry(peer).or_default();
+                saved.failure = None;
+                saved.silent_since = None;
                 all.add(job, peer, state).await;
+                if let Some(key) = all.nodes[&peer].key_behind(saved).filter(|_| forgotten != Some(peer)) {
+                    let error = format!(
+                        "its record of the key {key:?} has a lower sequence number than the saved one, which stays (run `backup restore \
+                         --node {peer}` there, and publish again)"
+                    );
+                    all.fail(job, peer, "a name", error).await;
+                }
             }
-            // Peers of the reference and of earlier versions do not have the call.
-            Err(error) if error.is_unknown_call() => {}
-            // `health` reports such a member anyway.
+            Err(error) if error.is_unknown_call() => {
+                job.note(format!(
+                    "the peer {peer} gives no keys and no mutable file system: it is a Go peer or an earlier build"
+                ))
+                .await;
+            }
             Err(error) if matches!(error.kind, RpcErrorKind::Unreachable | RpcErrorKind::NotReady) => {
+                earlier.entry(peer).or_default().silent_since.get_or_insert(job.started_at);
+                // As a backup is late only one interval after it was due.
+                if silent_before.contains(&peer) {
+                    all.failure.get_or_insert(format!(
+                        "the last two backups could not ask the peer {peer} for its keys and files: {error}"
+                    ));
+                }
                 job.note(format!("cannot ask the peer {peer} for its keys and its mutable file system: {error}")).await;
             }
             Err(error) => all.fail(job, peer, "the keys and files", error.message).await,
@@ -121,11 +145,12 @@ async fn merged_in_latest(job: &Job, backups: &[Stored]) -> Result<BTreeSet<Stri
 }
 
 impl Gathered {
-    /// The lines about the merged lists and the keys.
+    /// The lines about the merged lists, the keys and the silent peers.
     pub(crate) fn records(&self) -> impl Iterator<Item = StateEntry> {
         let keys = self.nodes.iter().filter(|(_, node)| !node.keys.is_empty());
         let merged = (!self.merged.is_empty()).then(|| merged_entry(&self.merged));
-        merged.into_iter().chain(keys.map(|(peer, node)| keys_entry(*peer, &node.keys)))
+        let silent = self.nodes.iter().filter_map(|(peer, node)| Some(silence_entry(*peer, node.silent_since?)));
+        merged.into_iter().chain(keys.map(|(peer, node)| keys_entry(*peer, &node.keys))).chain(silent)
     }
 
     async fn merge(&mut self, job: &Job, backups: &[Stored]) -> Result<Nodes> {
@@ -144,8 +169,10 @@ impl Gathered {
         self.exports.extend(files.is_some().then_some((peer, state.exports)));
         let keys = state.keys.map_or(Some(Vec::new()), |sealed| unseal(job.bucket.key.as_ref(), &sealed));
         let error = state.error.or_else(|| keys.is_none().then(|| "its answer is invalid".into()));
-        self.nodes
-            .insert(peer, SavedNode { files: Vec::from_iter(files), keys: keys.unwrap_or_default(), failure: None });
+        self.nodes.insert(
+            peer,
+            SavedNode { files: Vec::from_iter(files), keys: keys.unwrap_or_default(), ..SavedNode::default() },
+        );
         if let Some(error) = error {
             self.fail(job, peer, "keys", error).await;
         } else if job.bucket.key.is_none() && state.key_count > 0 {

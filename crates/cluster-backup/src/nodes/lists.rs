@@ -8,13 +8,14 @@ use crate::encryption::Key;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::manifest::{self, NODES, Stored};
-use cluster_types::{Cid, PeerId, Pin, PinOptions, StateEntry, peer_id};
+use cluster_types::{Cid, PeerId, Pin, PinOptions, StateEntry, Timestamp, peer_id};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The beginnings of the keys of records, and of the name of a pin. The peer follows.
 const KEYS: &str = "keys/";
 const FAILED: &str = "failed/";
+const SILENT: &str = "silent/";
 const FILES: &str = "files/";
 
 /// The keys of other records.
@@ -97,6 +98,10 @@ pub(crate) fn failure_entry(peer: PeerId, text: &str) -> StateEntry {
     StateEntry::Record(format!("{FAILED}{peer}"), text.into())
 }
 
+pub(super) fn silence_entry(peer: PeerId, since: Timestamp) -> StateEntry {
+    StateEntry::Record(format!("{SILENT}{peer}"), json(&since))
+}
+
 pub(crate) fn files_pin(peer: PeerId, SavedFiles { root, export }: &SavedFiles) -> Pin {
     let metadata = Some([(EXPORT.to_owned(), export.clone())].into());
     let options = PinOptions { name: format!("{FILES}{peer}"), metadata, ..PinOptions::default() };
@@ -113,6 +118,9 @@ fn parse(entry: StateEntry) -> Option<(PeerId, SavedNode)> {
         }
         StateEntry::Record(name, value) if name.starts_with(FAILED) => {
             Some((peer_in(&name, FAILED)?, SavedNode { failure: String::from_utf8(value).ok(), ..empty }))
+        }
+        StateEntry::Record(name, value) if name.starts_with(SILENT) => {
+            Some((peer_in(&name, SILENT)?, SavedNode { silent_since: serde_json::from_slice(&value).ok(), ..empty }))
         }
         StateEntry::Record(name, value) => {
             let Keys { keys } = serde_json::from_slice(&value).ok()?;

@@ -17,7 +17,7 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::{ExportedKey, IpfsNode, NodeExport};
 use cluster_component::tasks::blocking;
 use cluster_types::backup::NodeState;
-use cluster_types::{Cid, PeerId, peer_id};
+use cluster_types::{Cid, PeerId, Timestamp, peer_id};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,6 +30,8 @@ pub(crate) struct SavedNode {
     pub(crate) keys: Vec<SavedKey>,
     /// Why the node could not give everything when it last answered.
     pub(crate) failure: Option<String>,
+    /// When the first backup began that has had no answer of it since.
+    pub(crate) silent_since: Option<Timestamp>,
 }
 
 /// A state of a mutable file system.
@@ -50,9 +52,22 @@ pub(crate) struct SavedKey {
 }
 
 impl SavedNode {
+    /// Whether a restore has nothing to give back or to report.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.keys.is_empty() && self.failure.is_none()
+    }
+
+    /// The name of a key whose record is behind that of an earlier backup. Nothing shows which of the two is meant.
+    fn key_behind(&self, earlier: &Self) -> Option<&str> {
+        let is_ahead = |key: &SavedKey, own: &SavedKey| key.id == own.id && key.sequence() > own.sequence();
+        let is_behind = |own: &&SavedKey| own.record.is_some() && earlier.keys.iter().any(|key| is_ahead(key, own));
+        self.keys.iter().find(is_behind).map(|key| key.name.as_str())
+    }
+
     /// Adds what it lacks. A key gets the record with the higher sequence number.
     fn add_earlier(&mut self, earlier: Self) {
         self.failure = self.failure.take().or(earlier.failure);
+        self.silent_since = self.silent_since.or(earlier.silent_since);
         for files in earlier.files {
             if self.files.iter().all(|known| known.root != files.root) {
                 self.files.push(files);

@@ -43,6 +43,13 @@ pub(crate) async fn run(
     } else if job.bucket.key.is_none() {
         job.note("a backup that is not encrypted has no keys of names").await;
     }
+    if let Some(since) = saved.silent_since {
+        let since = since.trunc_secs();
+        job.note(format!(
+            "the peer {peer} has answered no backup since {since}: this is what it gave to the one before"
+        ))
+        .await;
+    }
     for key in &saved.keys {
         restore_key(job, node, key, order.is_dry_run).await;
     }
@@ -69,7 +76,9 @@ pub(super) async fn announce(job: &Job, all: &[Stored], later: &[Stored]) -> Res
 
 /// What the backup before the `later` ones has, and what it could not take from earlier ones.
 async fn read_until(job: &Job, all: &[Stored], later: &[Stored]) -> Result<Lists> {
-    nodes::read_all(job, &all[..all.len() - later.len()]).await
+    let mut lists = nodes::read_all(job, &all[..all.len() - later.len()]).await?;
+    lists.nodes.retain(|_, node| !node.is_empty());
+    Ok(lists)
 }
 
 fn no_such_node(backup: &Stored, peer: PeerId, lists: &Lists) -> Error {

@@ -250,3 +250,39 @@ async fn a_peer_that_the_backups_do_not_have_cannot_be_forgotten() {
 
     assert_eq!(job.totals().objects_damaged, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn health_reports_a_member_that_two_backups_in_a_row_could_not_ask() {
+    let world = World::with(&[1]).encrypted();
+    let peer = PeerId::random();
+    let mut problems = Vec::new();
+
+    for state in [None, None, None, Some(NodeState::default()), None] {
+        answer(&world, peer, state);
+        world.create(1).await.unwrap();
+        problems.push(world.problems().await.len());
+    }
+
+    assert_eq!(problems, [0, 1, 1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_incomplete_while_a_node_publishes_below_the_saved_sequence_number() {
+    let world = World::with(&[1]).encrypted();
+    let peer = PeerId::random();
+    let mut states = Vec::new();
+
+    for sequence in [2, 0, 1, 3] {
+        let record = Some((sequence, "record".into()));
+        let key = ExportedKey { name: "site".into(), key: "site".into(), id: id("site"), record };
+        let mut state = NodeState::default();
+        state.keys = world.key.as_ref().map(|sealing| nodes::seal(sealing, vec![key]));
+        answer(&world, peer, Some(state));
+        states.push(world.create(1).await.unwrap().state);
+    }
+
+    assert_eq!(
+        states,
+        [BackupState::Complete, BackupState::Incomplete, BackupState::Incomplete, BackupState::Complete]
+    );
+}
