@@ -468,6 +468,15 @@ impl IpfsConnector for Embedded {
         self.check_stored(pin).await
     }
 
+    /// A pin that is being fetched protects some blocks from a running collection, so the root alone proves nothing.
+    async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        let _no_collection = self.node.own.removing.read().await;
+        match self.check_stored(pin).await {
+            Err(ConnectorError::NotFound(_)) if self.node.store.lost_disk().is_none() => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
     async fn stored_links(&self, cid: &Cid, reads_leaves: bool) -> StoredLinks {
         let cid = **cid;
         let read = move |node: &Node| {

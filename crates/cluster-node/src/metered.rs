@@ -123,6 +123,10 @@ impl IpfsConnector for Metered {
         put
     }
 
+    async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        self.inner.outlives_collection(pin).await
+    }
+
     async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
         self.inner.check_stored(pin).await
     }

@@ -162,6 +162,15 @@ pub trait IpfsConnector: Component {
         Ok(false)
     }
 
+    /// Whether the daemon has the content of a pin that had no protection, and keeps it through a collection that is running.
+    /// Later ones know the pin. A collection removes all that nothing needs, so by default the root block stands for the rest.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        self.has_block(&pin.cid).await
+    }
+
     /// The links of a stored block. Nothing is fetched. `reads_leaves`: a block is read although it
     /// is known to have no links. The default knows only which blocks are absent.
     async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {

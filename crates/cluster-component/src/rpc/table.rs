@@ -534,6 +534,16 @@ rpc_table! {
             c.copies.note_upload(&pin.cid, false)?;
             c.connector.pin_stored(&pin).await.map_err(ClusterError::from)
         };
+        /// Keeps the content of a pin from the trash as an upload, and says whether it is here. The reference does not have it.
+        Trusted unary KeepRestored (PinOf) -> bool = |c, pin| async move {
+            c.copies.note_upload(&pin.cid, true)?;
+            c.connector.outlives_collection(&pin).await.map_err(ClusterError::from)
+        };
+        /// The same, for a pin that this peer has restored. The reference does not have it.
+        Closed unary KeepRestoredLocal (PinOf) -> bool = |c, pin| async move {
+            c.copies.note_upload(&pin.cid, false)?;
+            c.connector.outlives_collection(&pin).await.map_err(ClusterError::from)
+        };
         /// When a pinned root was announced in the DHT. The reference does not have it.
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
         /// What needs the operator's attention. The reference does not have it.

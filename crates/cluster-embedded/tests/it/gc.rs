@@ -494,3 +494,26 @@ async fn a_collection_keeps_what_is_unpinned_while_its_roots_are_listed() {
 
     assert_eq!(tokio::join!(made.node.repo_gc(), unpin), (Ok(Vec::new()), Ok(())));
 }
+
+#[tokio::test]
+async fn content_that_a_running_collection_takes_does_not_outlive_it() {
+    let peer = Arc::new(Slow(tokio::sync::Barrier::new(2)));
+    let port = GcRootsPort::default();
+    port.bind(&(Arc::clone(&peer) as _));
+    let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port) };
+    let made = node_with(EmbeddedConfig { gc_watermark: 0, ..EmbeddedConfig::default() }, None, Some(wanted));
+    let (root, blocks) = file(&bytes(25, 1_000));
+    let pin = recursive(root);
+    put(&made.node, &blocks).await;
+    made.node.pin(&pin, None).await.expect("pinned");
+    made.node.unpin(&root).await.expect("unpinned");
+    assert_eq!(made.node.outlives_collection(&pin).await, Ok(true));
+
+    let ask = async {
+        peer.0.wait().await;
+        tokio::join!(made.node.outlives_collection(&pin), peer.0.wait()).0
+    };
+
+    assert_eq!(tokio::join!(made.node.repo_gc(), ask).1, Ok(false));
+}

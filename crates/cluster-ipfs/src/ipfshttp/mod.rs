@@ -464,6 +464,11 @@ impl IpfsConnector for IpfsHttp {
         }
     }
 
+    async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        let _no_collection = self.collecting.read().await;
+        self.has_block(&pin.cid).await
+    }
+
     async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.daemon.call(&format!("block/get?arg={cid}&offline=true"), self.timeout()).await
     }

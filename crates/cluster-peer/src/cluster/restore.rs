@@ -1,12 +1,13 @@
 //! Restores requests from the trash, at the peers that still have their blocks.
 //!
 //! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before,
-//! unless a direct pin has kept only that.
+//! unless a direct pin has kept only that. A collection or a drain can be running, so a peer confirms it when the pin is back.
 
 use super::MainCluster;
 use super::follow::{Restoring, Source};
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
+use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
@@ -22,6 +23,9 @@ const OTHER_FORM: &str = "this content is pinned or restored in another form, as
 
 const REMOVED_AGAIN: &str = "this content was pinned and removed again during the restore: repeat it";
 
+/// The pins that keep the blocks of a request, each with the peers that had its root block.
+type Holders = Vec<(Cid, Vec<PeerId>)>;
+
 impl MainCluster {
     pub(super) async fn log_restored(
         &self,
@@ -32,6 +36,7 @@ impl MainCluster {
         let checked = self.check_restorable(chosen, &removed).await;
         let source = Source::Trash(removed.number);
         let (pin, shards, mut restored) = self.plan_restore(removed).await?;
+        let holders = holders_of_parts(&pin, &shards);
         let logged = match pin.kind {
             _ if checked.is_err() => checked,
             PinType::Meta if is_dry_run => Ok(()),
@@ -47,7 +52,53 @@ impl MainCluster {
             }
             _ => self.restore_request(&mut restored.owner, pin, source, is_dry_run).await,
         };
-        Ok(with_outcome(restored, logged))
+        self.finish_restore(restored, logged, if is_dry_run { Vec::new() } else { holders }).await
+    }
+
+    /// Adds the outcome. Content stays `Stored` only if one of the `holders` of each part keeps that.
+    pub(super) async fn finish_restore(
+        &self,
+        mut restored: Restored,
+        logged: Result<(), ClusterError>,
+        holders: Holders,
+    ) -> Result<Restored, ClusterError> {
+        if let Err(error) = logged {
+            return Ok(Restored { error: error.to_string(), ..restored });
+        }
+        if restored.content != Remains::Stored || holders.is_empty() {
+            return Ok(restored);
+        }
+        // With raft, this peer may not have applied the requests yet.
+        self.parts.consensus.wait_for_sync().await?;
+        for (cid, peers) in holders {
+            // Without a pin, somebody has removed it again.
+            if let Some(pin) = self.stored_pin(cid).await? {
+                restored.content = restored.content.max(self.keep_at_one(&pin, peers).await);
+            }
+        }
+        if restored.content != Remains::Stored {
+            restored.peers.clear();
+        }
+        Ok(restored)
+    }
+
+    async fn keep_at_one(&self, pin: &Pin, peers: Vec<PeerId>) -> Remains {
+        let mut remains = Remains::Gone;
+        for peer in peers {
+            let rpc = &self.parts.rpc;
+            let is_kept = match peer == rpc.me() {
+                true => rpc.call::<IPFSConnector::KeepRestoredLocal>(Target::Local, pin.clone()).await,
+                false => rpc.call::<IPFSConnector::KeepRestored>(Target::Peer(peer), pin.clone()).await,
+            };
+            match is_kept {
+                Ok(true) => return Remains::Stored,
+                Ok(false) => {}
+                // An earlier build is taken at its first word.
+                Err(error) if error.is_unknown_call() => return Remains::Stored,
+                Err(_) => remains = Remains::Unknown,
+            }
+        }
+        remains
     }
 
     /// The failure for a chosen entry that only another member has in its trash.
@@ -167,6 +218,9 @@ impl MainCluster {
     }
 }
 
-pub(super) fn with_outcome(restored: Restored, logged: Result<(), ClusterError>) -> Restored {
-    Restored { error: logged.err().map(|error| error.to_string()).unwrap_or_default(), ..restored }
+/// Takes the result of [`MainCluster::plan_restore`].
+pub(super) fn holders_of_parts(pin: &Pin, shards: &BTreeMap<Cid, Pin>) -> Holders {
+    let parts =
+        [(pin.reference.unwrap_or(pin.cid), pin)].into_iter().chain(shards.iter().map(|(cid, shard)| (*cid, shard)));
+    parts.map(|(cid, part)| (cid, part.options.user_allocations.clone().unwrap_or_default())).collect()
 }

@@ -7,7 +7,7 @@ mod status;
 use super::MainCluster;
 use super::follow::Source;
 use super::pin::check_direct;
-use super::restore::with_outcome;
+use super::restore::holders_of_parts;
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::{ChooseOwners, Pins, Replacement, Upload, check_traits};
@@ -226,10 +226,11 @@ impl Pins for TenantView {
         chosen.owner = Some(self.owner.clone());
         let checked = self.cluster.check_restorable(chosen, &own).await;
         let source = Source::Trash(own.number);
-        let (pin, _, restored) = self.cluster.plan_restore(own).await?;
+        let (pin, shards, restored) = self.cluster.plan_restore(own).await?;
+        let holders = if is_dry_run { Vec::new() } else { holders_of_parts(&pin, &shards) };
         let logged =
             if is_dry_run || checked.is_err() { checked } else { self.admit_restored(pin, source).await.map(drop) };
-        Ok(with_outcome(restored, logged))
+        self.cluster.finish_restore(restored, logged, holders).await
     }
 
     fn upload(&self) -> Result<Option<Arc<dyn Upload>>, ClusterError> {
