@@ -106,8 +106,8 @@ pub struct IpfsHttp {
     /// Held while the daemon scans its repository.
     scanning: Mutex<Option<repair::Obstacle>>,
     /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were
-    /// listed may have become one of them.
-    collecting: RwLock<()>,
+    /// listed may have become one of them. The value is the time at which the last one ended.
+    collecting: RwLock<Option<Duration>>,
     turns: turns::Turns,
     triggers: AtomicU64,
     /// The networks in which the daemon may connect to the origins of a pin.
@@ -351,11 +351,15 @@ impl IpfsConnector for IpfsHttp {
             if self.gc_roots.is_some() {
                 self.check_links_of_pins().await?;
             }
-            let _no_unpins = self.collecting.write().await;
-            let Some(gc_roots) = &self.gc_roots else { return collect.await };
-            self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;
+            let mut ended_at = self.collecting.write().await;
+            if let Some(gc_roots) = &self.gc_roots {
+                self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;
+            }
             let collected = collect.await;
-            self.stop_protecting().await;
+            if self.gc_roots.is_some() {
+                self.stop_protecting().await;
+            }
+            *ended_at = Some(self.clock.now().mono);
             collected
         };
         let late = || Err(ConnectorError::Unavailable("repo/gc: context deadline exceeded".into()));
@@ -464,9 +468,17 @@ impl IpfsConnector for IpfsHttp {
         }
     }
 
+    /// A `pin/add` that has waited for a collection stores its root again. So right after one, all blocks are looked up.
     async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
-        let _no_collection = self.collecting.read().await;
-        self.has_block(&pin.cid).await
+        const RIGHT_AFTER: Duration = Duration::from_secs(60);
+        let ended_at = *self.collecting.read().await;
+        if ended_at.is_none_or(|at| self.clock.now().mono.saturating_sub(at) > RIGHT_AFTER) {
+            return self.has_block(&pin.cid).await;
+        }
+        match self.check_stored(pin).await {
+            Err(ConnectorError::NotFound(_)) => Ok(false),
+            checked => checked.map(|()| true),
+        }
     }
 
     async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {

@@ -361,3 +361,17 @@ async fn a_daemon_that_has_lost_blocks_proves_no_absence_after_their_repair_and_
     assert_eq!(new_connector(Some(endless_trash)).stored_links(&absent, false).await, StoredLinks::Unproven);
     assert_eq!(new_connector(None).stored_links(&absent, false).await, StoredLinks::Absent);
 }
+
+#[tokio::test]
+async fn a_root_that_is_stored_again_after_a_collection_does_not_stand_for_its_content() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    connector.unpin(&pin.cid).await.expect("unpinned");
+    assert_eq!(connector.outlives_collection(&pin).await, Ok(true));
+
+    connector.repo_gc().await.expect("collected");
+    store(&*connector, &blocks[..1]).await;
+
+    assert_eq!(connector.outlives_collection(&pin).await, Ok(false));
+}
