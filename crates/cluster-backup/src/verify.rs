@@ -148,6 +148,10 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
     let index = index.map(|plain| index::decode(&plain.bytes));
     let plain = match job.unless_damaged(job.bucket.read(&pack::path(name)).await).await? {
         Some(Some(plain)) => plain,
+        Some(None) if pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?.contains_key(name) => {
+            job.object_damaged(pack::path(name), "is listed, and the server does not find it").await;
+            return Ok((Vec::new(), false));
+        }
         read => return Ok((Vec::new(), read.is_some())),
     };
     if index == Some(None) {

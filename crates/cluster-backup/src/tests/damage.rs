@@ -332,3 +332,15 @@ async fn damage_is_remembered_although_the_check_is_cancelled() {
     world.create(1).await.unwrap();
     assert_eq!(world.read_back().await, 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pack_that_is_listed_and_not_found_is_damaged_and_healed() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.remove(0);
+    world.faults.absent.lock().insert(name.clone());
+
+    assert_eq!(world.verify().await, (vec![name], vec![Damaged]));
+    world.create(1).await.unwrap();
+
+    assert_eq!(world.try_read_back().await, Ok(2));
+}

@@ -17,6 +17,8 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     pub(super) unreadable: Mutex<BTreeSet<String>>,
+    /// These are listed, and not found.
+    pub(super) absent: Mutex<BTreeSet<String>>,
     /// The most bytes of all objects.
     pub(super) quota: Mutex<Option<u64>>,
 }
@@ -60,6 +62,9 @@ impl ObjectStore for Faulty {
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         if self.faults.unreadable.lock().contains(path.as_ref()) {
             return Err(Error::Generic { store: "faulty", source: "it is archived".into() });
+        }
+        if self.faults.absent.lock().contains(path.as_ref()) {
+            return Err(Error::NotFound { path: path.to_string(), source: "it is only listed".into() });
         }
         self.inner.get_opts(path, options).await
     }
