@@ -83,7 +83,7 @@ impl Catalog {
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
-            let entries = match purpose {
+            let (entries, _) = match purpose {
                 Purpose::Prune => entries_of(job, &name).await?,
                 _ => job.unless_damaged(entries_of(job, &name).await).await?.unwrap_or_default(),
             };
@@ -206,12 +206,13 @@ fn key_of_copy(cid: &Cid, copy: u8) -> Vec<u8> {
     [&[copy][..], &key(cid)].concat()
 }
 
-/// The blocks that a pack should have, by its index or else by its own bytes.
-pub(crate) async fn entries_of(job: &Job, name: &str) -> Result<Vec<Entry>> {
-    match read_index(job, name).await? {
-        Some(entries) => Ok(entries),
-        None => Ok(pack::scan(&job.bucket.read(&pack::path(name)).await?.unwrap_or_default().bytes).0),
+/// The blocks that a pack should have, by its index or else by its own bytes, and whether these are all.
+pub(crate) async fn entries_of(job: &Job, name: &str) -> Result<(Vec<Entry>, bool)> {
+    if let Some(entries) = read_index(job, name).await? {
+        return Ok((entries, true));
     }
+    let (entries, damage) = pack::scan(&job.bucket.read(&pack::path(name)).await?.unwrap_or_default().bytes);
+    Ok((entries, damage.is_none()))
 }
 
 /// `None`: it is missing, damaged or unreadable. Its pack says the same.

@@ -23,6 +23,8 @@ struct Removal<'a> {
     is_dry_run: bool,
     /// The packs that stay and were read, and whether each was whole.
     twins: BTreeMap<u32, bool>,
+    /// The packs of which not all blocks are known. They can have the only good copies of the blocks of a damaged one.
+    unlisted: BTreeSet<u32>,
     /// The new packs.
     copies: &'a Catalog,
 }
@@ -36,7 +38,8 @@ pub(super) async fn remove(
     is_dry_run: bool,
 ) -> Result<()> {
     let copies = &Catalog::empty(job)?;
-    let mut this = Removal { job, catalog, needed, going, is_dry_run, twins: BTreeMap::new(), copies };
+    let mut this =
+        Removal { job, catalog, needed, going, is_dry_run, twins: BTreeMap::new(), unlisted: BTreeSet::new(), copies };
     let mut unneeded = Vec::new();
     let mut partly_needed = Vec::new();
     for number in this.going.clone() {
@@ -50,6 +53,8 @@ pub(super) async fn remove(
         this.count_removed(&Vec::from_iter(this.going.iter().copied()));
         return Ok(());
     }
+    let mut last = Vec::from_iter(unneeded.extract_if(.., |number| this.unlisted.contains(number)));
+    let mut are_all_copied = true;
     this.delete(&unneeded, seen).await?;
     partly_needed.sort_unstable();
     let mut rest = &partly_needed[..];
@@ -63,8 +68,13 @@ pub(super) async fn remove(
             }
             Ok(copied)
         };
-        let copied = packing(job, &job.new_id(), copies, rewrite).await?;
+        let mut copied = packing(job, &job.new_id(), copies, rewrite).await?;
+        are_all_copied &= copied.len() == round.len();
+        last.extend(copied.extract_if(.., |number| this.unlisted.contains(number)));
         this.delete(&copied, seen).await?;
+    }
+    if are_all_copied {
+        this.delete(&last, seen).await?;
     }
     remove_leftovers(job).await
 }
@@ -78,7 +88,9 @@ impl Removal<'_> {
     async fn blocks_to_copy(&mut self, number: u32) -> Result<Vec<Entry>> {
         let mut blocks = Vec::new();
         let mut own_bytes = 0;
-        for entry in catalog::entries_of(self.job, &self.name_of(number)).await? {
+        let (entries, are_all) = catalog::entries_of(self.job, &self.name_of(number)).await?;
+        self.unlisted.extend((!are_all).then_some(number));
+        for entry in entries {
             let Some(first) = self.catalog.get(entry.cid)? else { continue };
             if self.needed.get(&catalog::key(&entry.cid))?.is_none() {
                 continue;

@@ -344,3 +344,22 @@ async fn a_pack_that_is_listed_and_not_found_is_damaged_and_healed() {
 
     assert_eq!(world.try_read_back().await, Ok(2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pack_whose_blocks_are_unknown_stays_while_a_needed_one_is_damaged() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let rotten = world.names(pack::FOLDER).await;
+    world.change(&rotten[0], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    world.verify().await;
+    world.create(1).await.unwrap();
+    for name in world.names(pack::FOLDER).await.into_iter().filter(|name| !rotten.contains(name)) {
+        let index = index::path(pack::name_in(&name).unwrap());
+        world.faults.absent.lock().extend([name, index]);
+    }
+
+    world.prune(1).await.unwrap();
+
+    world.faults.absent.lock().clear();
+    assert_eq!(world.try_read_back().await, Ok(1));
+}
