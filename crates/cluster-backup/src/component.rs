@@ -21,7 +21,8 @@ use cluster_component::rpc::{Caller, Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_types::Timestamp;
 use cluster_types::backup::{
-    BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, BackupTotals, NodeState, RestoreOrder,
+    BackupHealth, BackupOffer, BackupOptions, BackupOrder, BackupReport, BackupState, BackupTotals, NodeState,
+    RestoreOrder,
 };
 use cluster_types::job::JobKind;
 use cluster_types::store::Datastore;
@@ -282,8 +283,13 @@ impl BackupComponent {
         let rpc = &self.parts.rpc;
         match task {
             Task::Ordered(BackupOrder::List, _) => {
+                let damaged = history.read().await?.checked(&history.place).unwrap_or_default().damaged;
                 for backup in history.survey(&job.bucket).await?.backups {
-                    job.report(BackupReport::Backup(backup.summary())).await;
+                    let mut summary = backup.summary();
+                    if damaged.contains(&backup.id) {
+                        summary.state = BackupState::Damaged;
+                    }
+                    job.report(BackupReport::Backup(summary)).await;
                 }
                 Ok(())
             }

@@ -35,7 +35,7 @@ const RESTORE: &str = "backup/restore";
 const MADE_MAX: usize = 1_000;
 
 /// The most suspect packs of a location that are remembered. A check finds the others.
-const SUSPECTS_MAX: usize = 1_000;
+pub(crate) const SUSPECTS_MAX: usize = 1_000;
 
 /// The most records in one change of the consensus.
 const EDITS_MAX: usize = 256;
@@ -89,6 +89,8 @@ pub(crate) struct Plan {
 pub(crate) struct Checked {
     /// The backups that have lost something.
     pub(crate) damaged: Vec<String>,
+    /// The first damaged packs. The next check reads them again, also if their marks are lost.
+    pub(crate) packs: BTreeSet<String>,
     /// The last pack that was read in this round. Empty: the next round begins.
     pub(crate) after: String,
     /// When the last round ended.

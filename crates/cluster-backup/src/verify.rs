@@ -5,10 +5,10 @@
 use crate::bucket::Listed;
 use crate::catalog::{self, Catalog};
 use crate::error::{Error, Result};
-use crate::history::{Checked, History, Memory};
+use crate::history::{Checked, History, Memory, SUSPECTS_MAX};
 use crate::index::{self, Entry};
 use crate::job::Job;
-use crate::manifest::{self, ABSENT, MANIFEST, Stored};
+use crate::manifest::{self, ABSENT, MANIFEST, PINS, Stored};
 use crate::partial::Absent;
 use crate::table::Table;
 use crate::walk::Walk;
@@ -24,11 +24,14 @@ const PACKS_AT_ONCE: usize = 3;
 /// `share`: reads only this part of the bytes, after the packs that were read last, and at least one pack.
 pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option<f64>) -> Result<()> {
     let mut survey = history.survey(&job.bucket).await?;
-    survey.backups.retain(|backup| backup.manifest.is_some());
+    let unfinished = Vec::from_iter(survey.backups.extract_if(.., |backup| backup.manifest.is_none()));
     if survey.backups.is_empty() && survey.vanished.is_empty() {
         return Err(Error::Invalid("there is no finished backup to verify (check backup.location)".into()));
     }
     job.accept();
+    for Stored { id, .. } in unfinished.iter().filter(|backup| !backup.files(PINS).is_empty()) {
+        job.note(format!("the backup {id} is not verified: it is unfinished, or has lost its manifest")).await;
+    }
     for (id, _) in &survey.vanished {
         job.object_damaged(manifest::path(id, MANIFEST), "is missing").await;
     }
@@ -39,7 +42,9 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let packs = list_packs(job).await?;
     let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
     let is_last = due.last() == packs.keys().next_back();
-    let is_due = |name: &String| due.contains(name) || retired.contains_key(name) || suspects.contains(name);
+    let is_due = |name: &String| {
+        due.contains(name) || retired.contains_key(name) || suspects.contains(name) || before.packs.contains(name)
+    };
     // At once, because the operator can cancel the job at the first sight of damage.
     let distrust = async |name: &String| {
         if retired.contains_key(name) {
@@ -55,6 +60,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let (catalog, damaged) = check_packs(job, packs, is_due, distrust).await?;
     let checked = Checked {
         damaged: check_backups(job, &catalog, &survey.backups).await?,
+        packs: damaged.iter().take(SUSPECTS_MAX).cloned().collect(),
         after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
     };

@@ -363,3 +363,20 @@ async fn a_pack_whose_blocks_are_unknown_stays_while_a_needed_one_is_damaged() {
     world.faults.absent.lock().clear();
     assert_eq!(world.try_read_back().await, Ok(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn damage_stays_reported_although_the_mark_of_its_pack_is_lost() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.pop().unwrap();
+    world.change(&name, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    world.verify().await;
+    world.set(&[]);
+    world.create(1).await.unwrap();
+    for mark in world.names("retired").await {
+        world.bucket(0).delete(&mark).await.unwrap();
+    }
+
+    verify::run(&world.job(0).0, &world.history(), Some(0.0)).await.unwrap();
+
+    assert_eq!(world.problems().await.len(), 1);
+}
