@@ -7,8 +7,8 @@ use super::request::ProxyRequest;
 use super::service::Proxy;
 use super::{indirect, node, pins};
 use cluster_component::refusal::MISSING_BLOCK;
-use cluster_component::rpc::{Cluster, Target};
-use cluster_types::{Cid, GoDuration, IpfsPath, PinMode};
+use cluster_component::rpc::{Cluster, IPFSConnector, RpcError, RpcErrorKind, Target};
+use cluster_types::{Cid, GoDuration, IpfsPath, Pin, PinMode};
 use futures::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -46,6 +46,23 @@ pub(super) async fn path_to_pin(
         check_stored(&access, cid, mode).await.map_err(|error| request.wording.of_offline_pin(cid, &error))?;
     }
     Ok((format!("/ipfs/{cid}"), is_new))
+}
+
+/// Call this when content that [`path_to_pin`] has found has its pin. Until then, nothing has protected it.
+///
+/// # Errors
+/// When a collection has taken it, or this peer is leaving.
+pub(super) async fn keep_found(proxy: &Proxy, pin: Pin) -> Result<(), RpcError> {
+    let cid = pin.cid;
+    let reason = match proxy.rpc.call::<IPFSConnector::KeepFoundLocal>(Target::Local, pin).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => "a garbage collection has removed blocks of it".into(),
+        Err(error) => error.message,
+    };
+    let text = format!(
+        "{cid} is in the pinset, but this peer does not keep its content: {reason} (add it again, or unpin it)"
+    );
+    Err(RpcError::new(RpcErrorKind::Failed, text))
 }
 
 async fn resolve(access: &Access, path: &IpfsPath) -> Result<Cid, String> {

@@ -114,7 +114,12 @@ pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody
         let options =
             PinOptions { mode, name: request.value("name").to_owned(), user_allocations, ..PinOptions::default() };
         let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options)).await;
-        pinned.map_err(|error| request.wording.of_pin(&error, &path))
+        let pin = pinned.map_err(|error| request.wording.of_pin(&error, &path))?;
+        if is_here {
+            let found = Pin::new(pin.cid, PinOptions { mode, ..PinOptions::default() });
+            offline::keep_found(proxy, found).await.map_err(|error| error.message)?;
+        }
+        Ok(pin)
     };
     each(request, body, pin).await
 }
@@ -161,11 +166,18 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
     let (from, to) = (next("from-path")?, next("to-path")?);
     let failed = |error: String| request.error(StatusCode::INTERNAL_SERVER_ERROR, error);
     let from = offline::path(proxy, request, &from).await.map_err(failed)?;
-    let (to, _) = offline::path_to_pin(proxy, request, &to, PinMode::Recursive).await.map_err(failed)?;
-    Ok(exchange(proxy, request, from, to).await.map_err(|error| failed(request.wording.of_update(&error)))?)
+    let (to, is_here) = offline::path_to_pin(proxy, request, &to, PinMode::Recursive).await.map_err(failed)?;
+    let [old, new] =
+        exchange(proxy, request, from, to).await.map_err(|error| failed(request.wording.of_update(&error)))?;
+    if is_here {
+        offline::keep_found(proxy, Pin::new(new, PinOptions::default()))
+            .await
+            .map_err(|error| failed(error.message))?;
+    }
+    Ok(vec![old, new])
 }
 
-async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {
+async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<[Cid; 2], RpcError> {
     let old = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
     let new = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to.clone()).await?;
     // If a pin is updated to itself, it must not be removed.
@@ -182,7 +194,7 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
     };
     proxy.rpc.call::<Cluster::Replace>(Target::Local, Replacement { old, new, choose: Arc::new(choose) }).await?;
     proxy.rpc.call::<Cluster::NotePinnedPath>(Target::Local, (to, new)).await?;
-    Ok(vec![old, new])
+    Ok([old, new])
 }
 
 /// Refuses the updates that Kubo refuses. The update itself reports a missing pin.

@@ -534,13 +534,13 @@ rpc_table! {
             c.copies.note_upload(&pin.cid, false)?;
             c.connector.pin_stored(&pin).await.map_err(ClusterError::from)
         };
-        /// Keeps the content of a pin from the trash as an upload, and says whether it is here. The reference does not have it.
-        Trusted unary KeepRestored (PinOf) -> bool = |c, pin| async move {
+        /// Keeps content that was found here before its pin was made, and says whether it is still here. The reference does not have it.
+        Trusted unary KeepFound (PinOf) -> bool = |c, pin| async move {
             c.copies.note_upload(&pin.cid, true)?;
             c.connector.outlives_collection(&pin).await.map_err(ClusterError::from)
         };
-        /// The same, for a pin that this peer has restored. The reference does not have it.
-        Closed unary KeepRestoredLocal (PinOf) -> bool = |c, pin| async move {
+        /// The same, for a pin that this peer has made. The reference does not have it.
+        Closed unary KeepFoundLocal (PinOf) -> bool = for _pins |c, pin| async move {
             c.copies.note_upload(&pin.cid, false)?;
             c.connector.outlives_collection(&pin).await.map_err(ClusterError::from)
         };

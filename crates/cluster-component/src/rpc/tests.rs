@@ -81,7 +81,7 @@ fn method_policies_match_the_reference() {
         "Consensus.LogUnpin",
         "Consensus.RmPeer",
         "IPFSConnector.CheckStored",
-        "IPFSConnector.KeepRestored",
+        "IPFSConnector.KeepFound",
         "IPFSConnector.KeepStored",
         "IPFSConnector.PinStored",
         "Consensus.Message",

@@ -474,6 +474,12 @@ async fn an_offline_pin_needs_its_content_in_the_daemon_or_in_the_pinset() {
     assert_eq!(post(&proxy, "pin/ls", "").await, json!({ "Keys": {} }));
 
     script(&kubo, &refs, 200, &json!({ "Ref": TWO }).to_string());
+    let collected = ask(format!("pin/add?arg={ONE}")).await;
+    assert!(collected["Message"].as_str().is_some_and(|text| text.contains("a garbage collection")), "{collected}");
+    ask(format!("pin/rm?arg={ONE}")).await;
+
+    kubo.world().blocks.insert(ONE.into(), "hello world\n".into());
+    script(&kubo, &refs, 200, &json!({ "Ref": TWO }).to_string());
     assert_eq!(ask(format!("pin/add?arg={ONE}")).await, json!({ "Pins": [ONE] }));
     assert_eq!(ask(format!("pin/add?arg={ONE}&name=again")).await, json!({ "Pins": [ONE] }), "the daemon is not asked");
 

@@ -87,8 +87,8 @@ impl MainCluster {
         for peer in peers {
             let rpc = &self.parts.rpc;
             let is_kept = match peer == rpc.me() {
-                true => rpc.call::<IPFSConnector::KeepRestoredLocal>(Target::Local, pin.clone()).await,
-                false => rpc.call::<IPFSConnector::KeepRestored>(Target::Peer(peer), pin.clone()).await,
+                true => rpc.call::<IPFSConnector::KeepFoundLocal>(Target::Local, pin.clone()).await,
+                false => rpc.call::<IPFSConnector::KeepFound>(Target::Peer(peer), pin.clone()).await,
             };
             match is_kept {
                 Ok(true) => return Remains::Stored,
