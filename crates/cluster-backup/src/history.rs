@@ -9,6 +9,7 @@
 //! backup/at/PLACE/suspect      the packs that jobs have found damaged since the last backup. The next one retires them
 //! backup/at/PLACE/failed/JOB   the error of the last job of a kind
 //! backup/restore               when a restore of everything began that has not ended
+//! backup/restore-of            the ID of its backup
 //! backup/restorable            the pins without a copy whose content the backups have
 //! ```
 //!
@@ -30,6 +31,7 @@ pub(crate) const PREFIX: &str = "backup/";
 const MADE: &str = "backup/made/";
 const AT: &str = "backup/at/";
 const RESTORE: &str = "backup/restore";
+const RESTORE_OF: &str = "backup/restore-of";
 
 /// The most backups of a location that are remembered. Each report of health reads them.
 const MADE_MAX: usize = 1_000;
@@ -212,6 +214,11 @@ impl Remembered {
         self.get(RESTORE)
     }
 
+    /// The backup of a restore that has not ended. Later ones can lack its pins.
+    pub(crate) fn restore_of(&self) -> Option<String> {
+        self.get(RESTORE_OF)
+    }
+
     /// Where the cluster has finished its latest backup, by the dates.
     pub(crate) fn latest_place(&self) -> Option<String> {
         let finished = self.below::<Made>(MADE).filter(|(_, made)| made.pins_incomplete.is_some());
@@ -385,8 +392,9 @@ impl<M: Memory> History<M> {
         self.change(vec![edit(key_at(place, "plan"), plan)]).await
     }
 
-    pub(crate) async fn set_restore(&self, begun_at: Option<Timestamp>) -> Result<()> {
-        self.change(vec![edit(RESTORE.into(), begun_at)]).await
+    pub(crate) async fn set_restore(&self, begun: Option<(Timestamp, &str)>) -> Result<()> {
+        let (at, id) = begun.unzip();
+        self.change(vec![edit(RESTORE.into(), at), edit(RESTORE_OF.into(), id)]).await
     }
 
     pub(crate) async fn set_restorable(&self, found: Restorable) -> Result<()> {

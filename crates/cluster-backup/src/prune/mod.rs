@@ -50,6 +50,8 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let checks = survey.places().iter().filter_map(|place| remembered.checked(place));
     let damaged = Vec::from_iter(checks.flat_map(|checked| checked.damaged));
     let mut retained = retained(job, all, &damaged, order).await;
+    let restored = remembered.restore_of();
+    retained.extend(restored.as_deref());
     if order.is_cautious {
         // It can have been finished by a former owner, and have lost its manifest since.
         let has_pins = |backup: &&Stored| {

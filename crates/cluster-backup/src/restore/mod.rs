@@ -42,13 +42,16 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let survey = history.survey(&job.bucket).await?;
     let (backup, later) = choose(&survey.backups, order)?;
+    if !is_search(order) && order.backup.is_none() && order.at.is_none() {
+        check_continues(history, &survey, backup).await?;
+    }
     let files = files_to_read(job, backup, order).await?;
     job.accept();
     job.expect_more(if is_search(order) { order.cids.len() as u64 } else { backup.summary().pins });
     report_choice(job, &survey, (backup, later), order).await?;
     let is_remembered = !is_search(order) && !order.is_dry_run;
     if is_remembered {
-        history.set_restore(Some(job.started_at)).await?;
+        history.set_restore(Some((job.started_at, &backup.id))).await?;
     }
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
@@ -60,6 +63,17 @@ pub(crate) async fn run(
         history.set_restore(None).await?;
     }
     Ok(())
+}
+
+/// The schedule can have saved a cluster that was restored only in part.
+async fn check_continues(history: &History<impl Memory>, survey: &Survey, latest: &Stored) -> Result<()> {
+    let is_earlier = |id: &String| *id != latest.id && survey.backups.iter().any(|backup| backup.id == *id);
+    let Some(id) = history.read().await?.restore_of().filter(is_earlier) else { return Ok(()) };
+    Err(Error::Invalid(format!(
+        "the restore of the backup {id} has not finished, so the latest one can lack its pins (continue it with `--backup {id}`, or pass \
+         `--backup {}`)",
+        latest.id
+    )))
 }
 
 /// Names the backup, and says if it is not whole, or not the latest one that there should be.

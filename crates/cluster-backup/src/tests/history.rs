@@ -270,3 +270,16 @@ async fn nothing_is_pruned_while_the_users_of_a_backup_that_stays_are_damaged() 
 
     assert_eq!(world.finished().await.len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_backup_of_an_unfinished_restore_stays() {
+    let world = World::with(&[1, 2]);
+    let restored = world.create(1).await.unwrap();
+    world.history().set_restore(Some((restored.started_at, &restored.id))).await.unwrap();
+    world.set(&[1]);
+    let latest = world.create(1).await.unwrap();
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.finished().await, [restored.id, latest.id]);
+}
