@@ -55,12 +55,12 @@ pub(super) async fn remove(
     }
     let mut last = Vec::from_iter(unneeded.extract_if(.., |number| this.unlisted.contains(number)));
     let mut are_all_copied = true;
-    this.delete(&unneeded, seen).await?;
+    // Their marks need room too, where the number of objects is limited.
+    for round in doubling(&unneeded) {
+        this.delete(round, seen).await?;
+    }
     partly_needed.sort_unstable();
-    let mut rest = &partly_needed[..];
-    while !rest.is_empty() {
-        let round;
-        (round, rest) = rest.split_at(rest.len().min(partly_needed.len() - rest.len() + 1));
+    for round in doubling(&partly_needed) {
         let rewrite = async |packer: &Packer<'_>| {
             let mut copied = Vec::new();
             for (_, number) in round {
@@ -73,13 +73,31 @@ pub(super) async fn remove(
         last.extend(copied.extract_if(.., |number| this.unlisted.contains(number)));
         this.delete(&copied, seen).await?;
     }
-    if are_all_copied {
+    if !last.is_empty() && are_all_copied && this.are_needed_whole().await? {
         this.delete(&last, seen).await?;
     }
     remove_leftovers(job).await
 }
 
+/// Parts of 1, 2, 4 and so on.
+fn doubling<T>(all: &[T]) -> impl Iterator<Item = &[T]> {
+    let starts = std::iter::successors(Some(0), |start| Some(2 * start + 1)).take_while(|start| *start < all.len());
+    starts.map(|start| &all[start..all.len().min(2 * start + 1)])
+}
+
 impl Removal<'_> {
+    /// Reads all packs that stay and have needed blocks.
+    async fn are_needed_whole(&mut self) -> Result<bool> {
+        let count = self.catalog.packs().len() as u32;
+        for number in 0..count {
+            let is_needed = self.catalog.packs()[number as usize].needed_bytes.is_some();
+            if is_needed && !self.going.contains(&number) && !self.is_good_twin(number).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn name_of(&self, number: u32) -> String {
         self.catalog.packs()[number as usize].name.clone()
     }

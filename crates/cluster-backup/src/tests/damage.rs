@@ -380,3 +380,21 @@ async fn damage_stays_reported_although_the_mark_of_its_pack_is_lost() {
 
     assert_eq!(world.problems().await.len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pack_whose_blocks_are_unknown_stays_next_to_damage_that_nobody_has_noticed() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let good = world.names(pack::FOLDER).await;
+    for name in &good {
+        world.faults.absent.lock().extend([name.clone(), index::path(pack::name_in(name).unwrap())]);
+    }
+    world.create(1).await.unwrap();
+    let twin = world.names(pack::FOLDER).await.pop().unwrap();
+    world.change(&twin, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+
+    world.prune(1).await.unwrap();
+
+    world.faults.absent.lock().clear();
+    assert_eq!(world.try_read_back().await, Ok(1));
+}
