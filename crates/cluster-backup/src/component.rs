@@ -283,8 +283,9 @@ impl BackupComponent {
         let rpc = &self.parts.rpc;
         match task {
             Task::Ordered(BackupOrder::List, _) => {
-                let damaged = history.read().await?.checked(&history.place).unwrap_or_default().damaged;
-                for backup in history.survey(&job.bucket).await?.backups {
+                let survey = history.survey(&job.bucket).await?;
+                let damaged = history.read().await?.damaged_at(survey.places());
+                for backup in survey.backups {
                     let mut summary = backup.summary();
                     if damaged.contains(&backup.id) {
                         summary.state = BackupState::Damaged;

@@ -194,6 +194,11 @@ impl Remembered {
         self.get(&key_at(place, "vanished")).unwrap_or_default()
     }
 
+    /// The backups that the last check at any of these places has found damaged.
+    pub(crate) fn damaged_at(&self, places: &[String]) -> Vec<String> {
+        places.iter().filter_map(|place| self.checked(place)).flat_map(|checked| checked.damaged).collect()
+    }
+
     pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
         self.get(&key_at(place, "suspect")).unwrap_or_default()
     }

@@ -47,8 +47,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     job.accept();
     let catalog = Catalog::load(job, Purpose::Prune).await?;
     let remembered = history.read().await?;
-    let checks = survey.places().iter().filter_map(|place| remembered.checked(place));
-    let damaged = Vec::from_iter(checks.flat_map(|checked| checked.damaged));
+    let damaged = remembered.damaged_at(survey.places());
     let mut retained = retained(job, all, &damaged, order).await;
     let restored = remembered.restore_of();
     retained.extend(restored.as_deref());
