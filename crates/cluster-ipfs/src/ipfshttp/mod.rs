@@ -355,6 +355,8 @@ impl IpfsConnector for IpfsHttp {
             if let Some(gc_roots) = &self.gc_roots {
                 self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;
             }
+            // After a timeout, nobody knows when it ends.
+            *ended_at = Some(Duration::MAX);
             let collected = collect.await;
             if self.gc_roots.is_some() {
                 self.stop_protecting().await;
