@@ -117,7 +117,9 @@ pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody
         let pin = pinned.map_err(|error| request.wording.of_pin(&error, &path))?;
         if is_here {
             let found = Pin::new(pin.cid, PinOptions { mode, ..PinOptions::default() });
-            offline::keep_found(proxy, found).await.map_err(|error| error.message)?;
+            offline::keep_found(proxy, found, "upload its content again, or unpin it")
+                .await
+                .map_err(|error| error.message)?;
         }
         Ok(pin)
     };
@@ -170,7 +172,8 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
     let [old, new] =
         exchange(proxy, request, from, to).await.map_err(|error| failed(request.wording.of_update(&error)))?;
     if is_here {
-        offline::keep_found(proxy, Pin::new(new, PinOptions::default()))
+        let advice = format!("upload its content again, or pin {old} again before you unpin it");
+        offline::keep_found(proxy, Pin::new(new, PinOptions::default()), &advice)
             .await
             .map_err(|error| failed(error.message))?;
     }
