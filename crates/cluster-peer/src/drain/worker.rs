@@ -109,6 +109,9 @@ impl Drainer<'_> {
                     if machine.time_left(clock.now().mono) == Some(Duration::ZERO) {
                         return now;
                     }
+                    // The time of a failure is mostly spent waiting, as for a leader.
+                    sleep(clock, MEASURED_EVERY).await;
+                    continue;
                 }
             }
             let took = clock.now().mono.saturating_sub(now);
