@@ -146,7 +146,7 @@ pub(crate) fn why_removed(said: &[(Member, Said)]) -> Option<String> {
     let without = names(said, &Said::Elsewhere);
     (without.len() * 2 > said.len()).then(|| {
         format!(
-            "this peer is no longer a member of its cluster: it left, or was removed while it was down, and the \
+            "this peer is no longer a member of its cluster: it left, or was removed while it was down or cut off, and the \
              cluster continues without it ({}). To rejoin: {REJOIN}",
             without.join(", ")
         )

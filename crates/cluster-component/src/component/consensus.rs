@@ -249,6 +249,11 @@ pub trait Consensus: Component {
         None
     }
 
+    /// What to do, if the other members have continued without this peer while it could not learn of that.
+    fn missed_removal(&self) -> Option<String> {
+        None
+    }
+
     /// The bytes that its datastore takes on disk. It may wait for the disk.
     fn disk_bytes(&self) -> u64 {
         0

@@ -28,6 +28,10 @@ impl Health {
         if self.consensus.has_left(&self.rpc.me()) {
             add(ProblemKind::Removed, REMOVED.to_owned());
         }
+        if let Some(advice) = self.consensus.missed_removal() {
+            // The members that it knows are those of the past.
+            return Ok(vec![Problem::new(ProblemKind::Removed, advice)]);
+        }
         let is_alone = peers.iter().filter(|member| member.state != Presence::Missing).count() <= 1;
         if is_alone && self.is_pinset_removed()? {
             let advice = "connect it to the other members, import the pinset, or begin a new one with a pin";

@@ -80,6 +80,8 @@ pub struct RaftConsensus {
     running: Mutex<Option<Running>>,
     /// Whether the leader has said that this peer is no longer a member.
     removed: AtomicBool,
+    /// See [`Consensus::missed_removal`].
+    missed_removal: Mutex<Option<String>>,
     /// Whether this peer has asked for its own removal.
     leaves: AtomicBool,
     /// Whether this peer has no data yet, and waits to get into a cluster. It may have been a member before and have
@@ -160,6 +162,7 @@ impl RaftConsensus {
             changes,
             running: Mutex::new(None),
             removed: AtomicBool::new(false),
+            missed_removal: Mutex::default(),
             leaves: AtomicBool::new(false),
             waits: AtomicBool::new(false),
             replays: AtomicBool::new(false),
@@ -241,25 +244,23 @@ impl RaftConsensus {
         }
     }
 
-    /// Logs when this peer has no leader because it was removed. It may have missed the notification, for example while
+    /// Notes when this peer has no leader because it was removed. It may have missed the notification, for example while
     /// it was suspended.
     async fn notify_if_removed(self: Arc<Self>) {
         let Ok(running) = self.running() else { return };
         let is_led = || running.engine.metrics().borrow().current_leader.is_some();
         loop {
             sleep(ASK_MEMBERS_EVERY).await;
-            if !is_led()
-                && members(&running).contains(&self.me())
-                && let Some(why) = self.why_removed(&running).await
-                && !is_led()
-            {
-                // A removal can take effect after its request has timed out, and then nobody notifies the peer.
-                if self.leaves.load(Ordering::SeqCst) {
-                    self.removed.store(true, Ordering::SeqCst);
-                } else {
-                    tracing::error!("{why}");
-                }
+            let is_in_doubt = !is_led() && members(&running).contains(&self.me());
+            let why = if is_in_doubt { self.why_removed(&running).await } else { None }.filter(|_| !is_led());
+            // A removal can take effect after its request has timed out, and then nobody notifies the peer.
+            if why.is_some() && self.leaves.load(Ordering::SeqCst) {
+                self.removed.store(true, Ordering::SeqCst);
                 return;
+            }
+            let before = std::mem::replace(&mut *self.missed_removal.lock(), why.clone());
+            if let (None, Some(why)) = (before, why) {
+                tracing::error!("{why}");
             }
         }
     }
@@ -399,6 +400,10 @@ impl Consensus for RaftConsensus {
         // A leader sends heartbeats, and a member without one asks for votes, several times within this.
         let lasts = 5 * self.config.heartbeat_timeout.get().max(self.config.election_timeout.get());
         self.claim.lock().filter(|(_, at)| self.parts.clock.now().mono < *at + lasts).map(|(peer, _)| peer)
+    }
+
+    fn missed_removal(&self) -> Option<String> {
+        self.missed_removal.lock().clone()
     }
 
     async fn ready(&self) -> Result<(), ConsensusError> {

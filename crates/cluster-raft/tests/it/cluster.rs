@@ -632,6 +632,24 @@ async fn a_peer_that_was_removed_while_down_reports_it() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_was_removed_while_cut_off_reports_it() {
+    let mut world = World::started(62, 3, Kind::Disk).await;
+    let leader = world.leader().await;
+    let out = (leader + 1) % 3;
+    world.part(&[out]);
+    world.at(leader).remove_peer(&world.peers[out].id).await.expect("removed");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(world.at(out).missed_removal(), None);
+
+    world.heal();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    assert!(world.at(out).missed_removal().is_some_and(|advice| advice.contains("--bootstrap")));
+    assert_eq!(world.at(leader).missed_removal(), None);
+    world.stop_all().await;
+}
+
 /// The peers cannot know yet whether the missing one is in a cluster that they were members of.
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_waits_for_initial_members_and_reports_the_missing_ones() {
