@@ -44,7 +44,7 @@ impl MainCluster {
                 Ok(Some(used)) if used == hash => continue,
                 Ok(Some(_)) => "it has not received the latest change yet",
                 Ok(None) => "it obeys only its own lists: it has a Kubo, or is an earlier build",
-                Err(reason) => reason,
+                Err(why) => why.reason(),
             };
             report.unapplied.push(MemberValue::new(peer, self.roster.name_of(&peer), reason.into()));
         }

@@ -28,8 +28,26 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
 const NOT_IN_FORCE: &str = "the change is not in force: another one has replaced it, or not all raft members are upgraded (see \
                             `ipfs-cluster-ctl config ls`)";
-const SILENT: &str = "it does not answer, and takes the settings when it is back";
-const UNABLE: &str = "it uses only its service.json: it is a Go peer or an earlier build, or does not trust this peer";
+
+/// Why a member does not say which settings it uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unanswered {
+    Silent,
+    Unable,
+}
+
+impl Unanswered {
+    pub(super) const fn reason(self) -> &'static str {
+        match self {
+            Self::Silent => "it does not answer, and takes the settings when it is back",
+            Self::Unable => {
+                "it uses only its service.json: it is a Go peer or an earlier build, or does not trust this peer"
+            }
+        }
+    }
+}
+
+type Answers = Vec<(PeerId, Result<UsedValues, Unanswered>)>;
 
 #[async_trait]
 impl SharedSettings for MainCluster {
@@ -117,15 +135,16 @@ impl MainCluster {
         if implied.is_empty() {
             return Ok(());
         }
-        let SettingsReport { settings: all, unanswered, .. } = self.compare_settings().await?;
-        if let Some(member) = unanswered.iter().find(|member| member.value == SILENT) {
+        let answers = self.settings_of_others().await?;
+        if let Some((member, _)) = answers.iter().find(|(_, answer)| matches!(answer, Err(Unanswered::Silent))) {
             return Err(ClusterError::Invalid(format!(
                 "the member {} does not answer, and can have its own values of {}, which this would replace: start it, or set these \
                  keys too",
-                member.peername,
+                self.roster.name_of(member),
                 implied.join(", ")
             )));
         }
+        let all = self.report_settings(answers).settings;
         for first in all.iter().filter(|it| groups.contains(&it.key)) {
             for member in &first.differs {
                 let differs =
@@ -167,9 +186,7 @@ impl MainCluster {
     }
 
     /// The same, with what each uses then.
-    pub(super) async fn settings_of_others(
-        &self,
-    ) -> Result<Vec<(PeerId, Result<UsedValues, &'static str>)>, ClusterError> {
+    pub(super) async fn settings_of_others(&self) -> Result<Answers, ClusterError> {
         let mut members = self.roster.voters().await?;
         members.remove(&self.parts.rpc.me());
         let answers = join_all(members.iter().map(|peer| self.settings_at(*peer))).await;
@@ -178,25 +195,28 @@ impl MainCluster {
     }
 
     async fn compare_settings(&self) -> Result<SettingsReport, ClusterError> {
-        let answers = self.settings_of_others().await?;
+        Ok(self.report_settings(self.settings_of_others().await?))
+    }
+
+    fn report_settings(&self, answers: Answers) -> SettingsReport {
         let mut report = SettingsReport::default();
         report.settings = self.parts.settings.list();
         for (peer, answer) in answers {
             let with = |value| MemberValue::new(peer, self.roster.name_of(&peer), value);
-            let used = answer.inspect_err(|reason| report.unanswered.push(with((*reason).into()))).unwrap_or_default();
+            let used = answer.inspect_err(|why| report.unanswered.push(with(why.reason().into()))).unwrap_or_default();
             for setting in &mut report.settings {
                 let value = used.values.get(&setting.key).and_then(|json| serde_json::from_str(json).ok());
                 setting.differs.extend(value.filter(|value| *value != setting.value).map(with));
             }
         }
-        Ok(report)
+        report
     }
 
-    async fn settings_at(&self, peer: PeerId) -> Result<UsedValues, &'static str> {
+    async fn settings_at(&self, peer: PeerId) -> Result<UsedValues, Unanswered> {
         let asking = self.parts.rpc.call::<ClusterRpc::UsedSettings>(Target::Peer(peer), self.parts.rpc.me());
         let both = async { futures::join!(asking, self.parts.consensus.catch_up_with(peer)).0 };
-        let answer = in_time(&*self.parts.clock, ANSWERED_WITHIN, both).await.ok_or(SILENT)?;
-        answer.map_err(|error| if error.is_unknown_call() { UNABLE } else { SILENT })
+        let answer = in_time(&*self.parts.clock, ANSWERED_WITHIN, both).await.ok_or(Unanswered::Silent)?;
+        answer.map_err(|error| if error.is_unknown_call() { Unanswered::Unable } else { Unanswered::Silent })
     }
 }
 
