@@ -79,8 +79,8 @@ impl Census {
     }
 
     /// Whether a peer that cannot name its requests has the same pins as this one. The reference gives each change a new time, which its
-    /// status shows. `None`: it does not answer.
-    pub(crate) async fn has_pins_of_same_time(&self, peer: PeerId, cids: &[Cid]) -> Option<Vec<bool>> {
+    /// status shows. The error says why it does not show them.
+    pub(crate) async fn has_pins_of_same_time(&self, peer: PeerId, cids: &[Cid]) -> Result<Vec<bool>, CopyState> {
         let is_same = |info: &PinInfo| {
             let has_pin = CopyState::of(info.status.status, &info.status.error) != CopyState::Unpinned;
             let theirs = has_pin.then(|| info.created.unix_secs());
@@ -88,14 +88,10 @@ impl Census {
         };
         let mut same = Vec::new();
         for cids in cids.chunks(PINS_AT_ONCE) {
-            match self.details(&self.rpc, peer, cids).await {
-                Ok(infos) => blocking(|| same.extend(infos.iter().map(is_same))),
-                // It does not trust this peer, and so ignores its changes.
-                Err(CopyState::Refuses) => same.extend(cids.iter().map(|_| true)),
-                Err(_) => return None,
-            }
+            let infos = self.details(&self.rpc, peer, cids).await?;
+            blocking(|| same.extend(infos.iter().map(is_same)));
         }
-        Some(same)
+        Ok(same)
     }
 
     async fn name_daemons(&self, question: Question, peer: PeerId, copies: &mut [PeerCopy]) {

@@ -2,12 +2,11 @@
 //! a partition has a majority, and any two majorities have a member in common.
 
 use super::Planner;
-use crate::census::{CALL_TIMEOUT, Question, all_of};
+use crate::census::CALL_TIMEOUT;
 use cluster_component::component::CatchUp;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
-use cluster_component::tasks::blocking;
 use cluster_types::copies::CopyState;
 use cluster_types::{Cid, PeerId};
 use futures::StreamExt;
@@ -59,7 +58,11 @@ impl Planner {
                 Err(error) if error.is_unknown_call() => {
                     // An earlier build can keep the time of a pin that it changes, but says which changes it has.
                     self.consensus.catch_up_with(peer).await.ok().filter(|it| *it != CatchUp::Unanswered)?;
-                    let same_times = self.census.has_pins_of_same_time(peer, cids).await?;
+                    let same_times = match self.census.has_pins_of_same_time(peer, cids).await {
+                        // It does not trust this peer, and so ignores its changes.
+                        Err(CopyState::Refuses) => vec![true; cids.len()],
+                        same_times => same_times.ok()?,
+                    };
                     let unchanged = compare(digests(Target::Local).await.ok()?);
                     Some((false, Vec::from_iter(same_times.into_iter().zip(unchanged).map(|(a, b)| a && b))))
                 }
@@ -94,7 +97,7 @@ impl Planner {
     }
 
     /// Those of these CIDs for which a peer has the same requests as this one. Peers of the reference and of earlier
-    /// versions can only say whether they have a pin.
+    /// versions show only the time of their pin.
     async fn agreed_by(&self, peer: PeerId, cids: &[Cid]) -> BTreeSet<Cid> {
         if self.rpc.is_silent(&peer) {
             return BTreeSet::new();
@@ -108,13 +111,8 @@ impl Planner {
                 all.filter(|(_, (own, theirs))| own == theirs).map(|(cid, _)| *cid).collect()
             }
             (Some(Ok(_)), Some(Err(error))) if error.is_unknown_call() => {
-                let tally = self.census.take(Question::Status, all_of([&peer], cids)).await;
-                let is_same = |cid, state: CopyState| match state {
-                    CopyState::Unknown(_) | CopyState::Silent | CopyState::Refuses => false,
-                    _ => self.state.contains(cid) == Ok(state != CopyState::Unpinned),
-                };
-                let agreed = cids.iter().filter(|cid| tally.of(cid).iter().all(|copy| is_same(cid, copy.state)));
-                blocking(|| agreed.copied().collect())
+                let same_times = self.census.has_pins_of_same_time(peer, cids).await.unwrap_or_default();
+                cids.iter().zip(same_times).filter(|(_, is_same)| *is_same).map(|(cid, _)| *cid).collect()
             }
             _ => BTreeSet::new(),
         }
