@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// How long a peer of the reference can take to receive a pin, and to begin with it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);
+/// Its queue can be long. The add then fails, and the pin stays.
+const QUEUED_MAX: Duration = Duration::from_secs(3_600);
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Where stored blocks come from.
@@ -220,11 +222,11 @@ pub(super) async fn protect(
     Err(ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text)))
 }
 
-/// Waits until a member shows a copy. Until then, a collection can have taken blocks, and a holder can have been removed. A first
-/// attempt to pin ends by itself.
+/// Waits until a member shows a copy. Until then, a collection can have taken blocks, and a holder can have been removed.
 async fn is_copy_reported(rpc: &Rpc, clock: &dyn Clock, cid: Cid) -> bool {
     let mut pauses = PAUSES;
-    let mut active_at = clock.now().mono;
+    let began = clock.now().mono;
+    let mut active_at = began;
     let is_synced = rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await.is_ok();
     loop {
         // Somebody has removed it since, or it is a replaced version.
@@ -238,9 +240,11 @@ async fn is_copy_reported(rpc: &Rpc, clock: &dyn Clock, cid: Cid) -> bool {
         if copies::count(&all, Counting::Readable) > 0 {
             return true;
         }
+        let now = clock.now().mono;
         if all.iter().any(|copy| copy.state == CopyState::Fetching) {
-            active_at = clock.now().mono;
-        } else if clock.now().mono.saturating_sub(active_at) >= REPORTED_WITHIN {
+            active_at = now;
+        }
+        if now.saturating_sub(active_at) >= REPORTED_WITHIN || now.saturating_sub(began) >= QUEUED_MAX {
             return false;
         }
         sleep(clock, pauses.next_pause()).await;
