@@ -52,14 +52,16 @@ pub(super) async fn path_to_pin(
 ///
 /// # Errors
 /// When a collection has taken it, or this peer is leaving.
-pub(super) async fn keep_found(proxy: &Proxy, pin: Pin, advice: &str) -> Result<(), RpcError> {
+pub(super) async fn keep_found(proxy: &Proxy, pin: Pin) -> Result<(), RpcError> {
     let cid = pin.cid;
     let reason = match proxy.rpc.call::<IPFSConnector::KeepFoundLocal>(Target::Local, pin).await {
         Ok(true) => return Ok(()),
-        Ok(false) => "a garbage collection has removed blocks of it".into(),
+        Ok(false) => "a garbage collection has removed blocks of it, or this peer is leaving".into(),
         Err(error) => error.message,
     };
-    let text = format!("{cid} is in the pinset, but this peer does not keep its content: {reason} ({advice})");
+    let text = format!(
+        "{cid} is in the pinset, but this peer does not keep its content: {reason} (upload it again, or unpin it)"
+    );
     Err(RpcError::new(RpcErrorKind::Failed, text))
 }
 

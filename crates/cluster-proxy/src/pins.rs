@@ -14,11 +14,12 @@ use cluster_http::server::{RequestBody, buffered};
 use cluster_http::spool::Spool;
 use cluster_http::upload::multipart;
 use cluster_types::json::{to_go_json, write_go_json};
-use cluster_types::{Cid, IpfsPath, Owner, Pin, PinMode, PinOptions, Requests};
+use cluster_types::{Cid, IpfsPath, Owner, Pin, PinMode, PinOptions, Purpose, Requests};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::header::TRAILER;
 use http::{HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -117,9 +118,7 @@ pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody
         let pin = pinned.map_err(|error| request.wording.of_pin(&error, &path))?;
         if is_here {
             let found = Pin::new(pin.cid, PinOptions { mode, ..PinOptions::default() });
-            offline::keep_found(proxy, found, "upload its content again, or unpin it")
-                .await
-                .map_err(|error| error.message)?;
+            offline::keep_found(proxy, found).await.map_err(|error| error.message)?;
         }
         Ok(pin)
     };
@@ -169,35 +168,50 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
     let failed = |error: String| request.error(StatusCode::INTERNAL_SERVER_ERROR, error);
     let from = offline::path(proxy, request, &from).await.map_err(failed)?;
     let (to, is_here) = offline::path_to_pin(proxy, request, &to, PinMode::Recursive).await.map_err(failed)?;
-    let [old, new] =
+    let Exchange { old, new, ended } =
         exchange(proxy, request, from, to).await.map_err(|error| failed(request.wording.of_update(&error)))?;
-    if is_here {
-        let advice = format!("upload its content again, or pin {old} again before you unpin it");
-        offline::keep_found(proxy, Pin::new(new, PinOptions::default()), &advice)
-            .await
-            .map_err(|error| failed(error.message))?;
+    if is_here && let Err(lost) = offline::keep_found(proxy, Pin::new(new, PinOptions::default())).await {
+        // The record of the replacement has kept the old blocks.
+        for (owner, pin) in ended {
+            let pinned = proxy.rpc.call::<Cluster::Request>(Target::Local, (owner, pin, Purpose::Missing)).await;
+            pinned.map_err(|error| failed(format!("{lost}. Pin {old} again first, which has failed: {error}")))?;
+        }
+        return Err(failed(format!("{lost}. {old} stays pinned")).into());
     }
     Ok(vec![old, new])
 }
 
-async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<[Cid; 2], RpcError> {
+/// What an update has done.
+struct Exchange {
+    old: Cid,
+    new: Cid,
+    /// The requests for `old` that it has removed.
+    ended: Vec<(Owner, Pin)>,
+}
+
+async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Exchange, RpcError> {
     let old = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
     let new = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to.clone()).await?;
     // If a pin is updated to itself, it must not be removed.
     let unpins = request.flag("unpin", true) && new != old;
     let is_like_kubo = proxy.is_like_kubo;
     let tenant = proxy.rpc.tenant().cloned();
+    let ended = Arc::new(Mutex::new(Vec::new()));
+    let last_chosen = Arc::clone(&ended);
     let choose = move |of_old: &Requests, of_new: &Requests| {
         if is_like_kubo {
             check_update(of_old, of_new)?;
         }
         let ends = |owner: &&Owner| unpins && (owner.is_replaceable() || tenant.as_ref() == Some(*owner));
         let pin = Pin::new(new, PinOptions { pin_update: Some(old), ..PinOptions::default() });
-        Ok(Successor { owner: Owner::SHARED, pin, ends: of_old.by_owner.keys().filter(ends).cloned().collect() })
+        let ends = Vec::from_iter(of_old.by_owner.keys().filter(ends).cloned());
+        *last_chosen.lock() = ends.iter().map(|owner| (owner.clone(), of_old.by_owner[owner].clone())).collect();
+        Ok(Successor { owner: Owner::SHARED, pin, ends: ends.into_iter().collect() })
     };
     proxy.rpc.call::<Cluster::Replace>(Target::Local, Replacement { old, new, choose: Arc::new(choose) }).await?;
     proxy.rpc.call::<Cluster::NotePinnedPath>(Target::Local, (to, new)).await?;
-    Ok([old, new])
+    let ended = std::mem::take(&mut *ended.lock());
+    Ok(Exchange { old, new, ended })
 }
 
 /// Refuses the updates that Kubo refuses. The update itself reports a missing pin.

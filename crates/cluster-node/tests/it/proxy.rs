@@ -483,6 +483,11 @@ async fn an_offline_pin_needs_its_content_in_the_daemon_or_in_the_pinset() {
     assert_eq!(ask(format!("pin/add?arg={ONE}")).await, json!({ "Pins": [ONE] }));
     assert_eq!(ask(format!("pin/add?arg={ONE}&name=again")).await, json!({ "Pins": [ONE] }), "the daemon is not asked");
 
+    script(&kubo, &refs.replace(ONE, THREE), 200, "");
+    let collected = ask(format!("pin/update?arg={ONE}&arg={THREE}")).await;
+    assert!(collected["Message"].as_str().is_some_and(|text| text.ends_with("stays pinned")), "{collected}");
+    assert_eq!(post(&proxy, "pin/ls?names", "").await["Keys"][ONE]["Name"], "again");
+
     let resolve = format!("POST /api/v0/resolve?arg=%2Fipfs%2F{THREE}%2Ff&offline=true");
     for command in ["pin/ls", "pin/rm"] {
         script(&kubo, &resolve, 200, &json!({ "Path": format!("/ipfs/{ONE}") }).to_string());
