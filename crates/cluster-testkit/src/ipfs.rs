@@ -52,6 +52,8 @@ pub struct World {
     pub uncheckable: BTreeMap<Cid, ConnectorError>,
     /// It has the tracker check new copies, like the connector of a Kubo.
     pub pins_unhashed: bool,
+    /// A running collection takes all content that has no protection yet.
+    pub is_collecting: bool,
     /// Every call fails, as if the daemon did not run.
     pub down: bool,
     /// The next call that begins with this, such as `pin `, panics with [`INJECTED_PANIC`].
@@ -120,6 +122,7 @@ impl Default for FakeConnector {
             stuck: BTreeMap::new(),
             uncheckable: BTreeMap::new(),
             pins_unhashed: false,
+            is_collecting: false,
             down: false,
             panics_at: None,
             room_for_blocks: None,
@@ -452,6 +455,10 @@ impl IpfsConnector for FakeConnector {
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         Ok(self.called(format!("has_block {cid}"))?.blocks.contains_key(cid))
+    }
+
+    async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        Ok(self.has_block(&pin.cid).await? && !self.world().is_collecting)
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {

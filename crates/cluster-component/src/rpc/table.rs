@@ -201,6 +201,15 @@ fn verify(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> PageStream<C
     }
 }
 
+async fn keep_found(components: &Components, pin: PinOf, is_remote: bool) -> Result<bool, ClusterError> {
+    match components.copies.note_upload(&pin.cid, is_remote) {
+        Ok(()) => Ok(components.connector.outlives_collection(&pin).await?),
+        // A peer that is leaving takes the blocks with it.
+        Err(ClusterError::NotReady(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 async fn trusted_peers(consensus: &dyn component::Consensus) -> Result<Vec<PeerId>, ClusterError> {
     Ok(consensus.peers().await?.into_iter().filter(|peer| consensus.trusts(peer)).collect())
 }
@@ -534,16 +543,10 @@ rpc_table! {
             c.copies.note_upload(&pin.cid, false)?;
             c.connector.pin_stored(&pin).await.map_err(ClusterError::from)
         };
-        /// Keeps content that was found here before its pin was made, and says whether it is still here. The reference does not have it.
-        Trusted unary KeepFound (PinOf) -> bool = |c, pin| async move {
-            c.copies.note_upload(&pin.cid, true)?;
-            c.connector.outlives_collection(&pin).await.map_err(ClusterError::from)
-        };
+        /// Keeps content that was found here before its pin was made, and says whether it stays in the cluster. The reference does not have it.
+        Trusted unary KeepFound (PinOf) -> bool = |c, pin| keep_found(&c, pin, true);
         /// The same, for a pin that this peer has made. The reference does not have it.
-        Closed unary KeepFoundLocal (PinOf) -> bool = for _pins |c, pin| async move {
-            c.copies.note_upload(&pin.cid, false)?;
-            c.connector.outlives_collection(&pin).await.map_err(ClusterError::from)
-        };
+        Closed unary KeepFoundLocal (PinOf) -> bool = for _pins |c, pin| keep_found(&c, pin, false);
         /// When a pinned root was announced in the DHT. The reference does not have it.
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
         /// What needs the operator's attention. The reference does not have it.

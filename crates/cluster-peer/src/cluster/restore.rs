@@ -7,6 +7,7 @@ use super::MainCluster;
 use super::follow::{Restoring, Source};
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
@@ -17,6 +18,10 @@ use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Holders answer when their garbage collection has ended, which can take hours. After this time, the content is unknown.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(600);
 
 const OTHER_FORM: &str = "this content is pinned or restored in another form, as a whole or in shards: check the expiry and the \
                           copies of that pin, and change them with `pin set`";
@@ -68,23 +73,38 @@ impl MainCluster {
         if restored.content != Remains::Stored || holders.is_empty() {
             return Ok(restored);
         }
-        // With raft, this peer may not have applied the requests yet.
-        self.parts.consensus.wait_for_sync().await?;
-        for (cid, peers) in holders {
-            // Without a pin, somebody has removed it again.
-            if let Some(pin) = self.stored_pin(cid).await? {
-                restored.content = restored.content.max(self.keep_at_one(&pin, peers).await);
-            }
-        }
+        // The pin is back, whatever fails from here on.
+        let confirmed = in_time(&*self.parts.clock, CONFIRMED_WITHIN, self.keep_parts(holders)).await;
+        restored.content = confirmed.and_then(Result::ok).unwrap_or(Remains::Unknown);
         if restored.content != Remains::Stored {
             restored.peers.clear();
         }
         Ok(restored)
     }
 
-    async fn keep_at_one(&self, pin: &Pin, peers: Vec<PeerId>) -> Remains {
+    async fn keep_parts(&self, holders: Holders) -> Result<Remains, ClusterError> {
+        // With raft, this peer may not have applied the requests yet.
+        self.parts.consensus.wait_for_sync().await?;
+        let mut worst = Remains::Stored;
+        for (cid, first) in holders {
+            // Without a pin, somebody has removed it again.
+            let Some(pin) = self.stored_pin(cid).await? else { continue };
+            let mut remains = self.keep_at_one(&pin, &first).await;
+            if remains != Remains::Stored {
+                // The search has ended at the former holders.
+                let (found, all) = self.prefer_holders(cid, &mut Pin::new(cid, Default::default())).await?;
+                let others = Vec::from_iter(all.into_iter().filter(|peer| !first.contains(peer)));
+                remains =
+                    remains.min(if found == Remains::Stored { self.keep_at_one(&pin, &others).await } else { found });
+            }
+            worst = worst.max(remains);
+        }
+        Ok(worst)
+    }
+
+    async fn keep_at_one(&self, pin: &Pin, peers: &[PeerId]) -> Remains {
         let mut remains = Remains::Gone;
-        for peer in peers {
+        for &peer in peers {
             let rpc = &self.parts.rpc;
             let is_kept = match peer == rpc.me() {
                 true => rpc.call::<IPFSConnector::KeepFoundLocal>(Target::Local, pin.clone()).await,

@@ -18,6 +18,7 @@ pub(super) async fn list(context: &Context, args: Trash) -> Result<(), Failure> 
 
 pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Failure> {
     let (mut done, mut gone, mut failed) = (0, 0, 0);
+    let mut unknown = 0;
     let verb = if args.dry_run { "would be restored" } else { "restored" };
     let summarize = |done, failed: u64| eprintln!("{} {verb}, {failed} failed", human::count(done, "pin"));
     let cids: BTreeSet<_> =
@@ -37,12 +38,17 @@ pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Fail
             show(context, &result, args.dry_run);
             *if result.error.is_empty() { &mut done } else { &mut failed } += 1;
             gone += u64::from(result.error.is_empty() && result.content == Remains::Gone);
+            unknown += u64::from(result.error.is_empty() && result.content == Remains::Unknown);
         }
     }
     if done + failed == 0 {
         return Err(Failure::local("restoring", "no pin in the trash of this peer matches: see `pin trash`"));
     }
     summarize(done, failed);
+    if unknown > 0 {
+        let pins = human::count(unknown, "pin");
+        eprintln!("The content of {pins} is not confirmed. Keep your own copy until `status` shows `pinned`.");
+    }
     if gone > 0 {
         let pins = human::count(gone, "pin");
         eprintln!("The content of {pins} is gone. Add it again, unless the peers can fetch it from the IPFS network.");
@@ -60,9 +66,7 @@ fn show(context: &Context, result: &Restored, is_dry_run: bool) {
     let Restored { cid, name, error, .. } = result;
     let content = match result.content {
         Remains::Stored => format!("stored at {}", human::count(result.peers.len() as u64, "peer")),
-        Remains::Unknown => {
-            "content not found, but some peers do not answer or are leaving, or a direct pin has its root".into()
-        }
+        Remains::Unknown => "content not found, but some peers do not answer, or a direct pin has its root".into(),
         Remains::Gone => "CONTENT IS GONE".into(),
     };
     let expiry = if result.was_expired { ", past expiry dropped" } else { "" };

@@ -99,6 +99,27 @@ fn content_is_not_called_gone_while_a_member_is_down_that_has_lost_its_pin_to_a_
 }
 
 #[test]
+fn a_restore_looks_at_the_other_members_if_a_collection_takes_the_content_of_its_holder() {
+    for (has_other, expected) in [(true, Remains::Stored), (false, Remains::Gone)] {
+        let cluster = Cluster::of(3, &setup(1, 1));
+        let store = |at: usize| cluster.peers[at].daemon.world().blocks.insert(cid(1), Default::default());
+        store(1);
+        cluster.pin_at(0, 1, cluster.id(1));
+        cluster.run(5);
+        unpin(&cluster, 1);
+        if has_other {
+            store(2);
+        }
+        cluster.peers[1].daemon.world().is_collecting = true;
+
+        let removed = listed(&cluster, 0);
+        let restored = cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("restored");
+
+        assert_eq!((restored.content, restored.error.as_str()), (expected, ""));
+    }
+}
+
+#[test]
 fn a_peer_that_has_never_had_a_removed_pin_names_a_member_that_can_restore_it() {
     for mut cluster in clusters() {
         pin(&cluster, copies(1));
