@@ -43,7 +43,11 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
     let is_last = due.last() == packs.keys().next_back();
     let is_due = |name: &String| {
-        due.contains(name) || retired.contains_key(name) || suspects.contains(name) || before.packs.contains(name)
+        share.is_none()
+            || due.contains(name)
+            || retired.contains_key(name)
+            || suspects.contains(name)
+            || before.packs.contains(name)
     };
     // At once, because the operator can cancel the job at the first sight of damage.
     let distrust = async |name: &String| {
@@ -57,7 +61,19 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
             job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await;
         }
     };
-    let (catalog, damaged) = check_packs(job, packs, is_due, distrust).await?;
+    let catalog = Catalog::empty(job)?;
+    let mut damaged = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    let mut unseen = packs;
+    // A prune at another peer copies the needed blocks to new packs before it removes one. Each further round needs such a removal.
+    while !unseen.is_empty() {
+        let round = Vec::from_iter(unseen.keys().cloned());
+        damaged.extend(check_packs(job, &catalog, unseen, &is_due, &distrust).await?);
+        unseen = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
+        let has_any_gone = round.iter().any(|name| !unseen.contains_key(name));
+        seen.extend(round);
+        unseen.retain(|name, _| has_any_gone && !seen.contains(name));
+    }
     let checked = Checked {
         damaged: check_backups(job, &catalog, &survey.backups).await?,
         packs: damaged.iter().take(SUSPECTS_MAX).cloned().collect(),
@@ -92,14 +108,21 @@ fn next_part(packs: &BTreeMap<String, Listed>, after: &str, share: f64) -> BTree
 async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Result<Vec<String>> {
     let mut whole = Table::new(&job.scratch)?;
     let mut damaged = Vec::new();
-    for backup in backups {
+    let listed = manifest::list_objects(&job.bucket).await?;
+    for backup in backups.iter().filter(|backup| !is_removed(backup, &listed)) {
+        let Some(is_intact) = check_backup(job, catalog, backup, &mut whole).await? else { continue };
         let summary = backup.summary();
-        let state =
-            if check_backup(job, catalog, backup, &mut whole).await? { summary.state } else { BackupState::Damaged };
+        let state = if is_intact { summary.state } else { BackupState::Damaged };
         damaged.extend((state == BackupState::Damaged).then(|| backup.id.clone()));
         job.report(BackupReport::Backup(Backup { state, ..summary })).await;
     }
     Ok(damaged)
+}
+
+/// A prune removes the manifest of a backup before its lists and its blocks.
+fn is_removed(backup: &Stored, listed: &BTreeMap<String, BTreeMap<String, Listed>>) -> bool {
+    backup.objects.contains_key(MANIFEST)
+        && !listed.get(&backup.id).is_some_and(|objects| objects.contains_key(MANIFEST))
 }
 
 /// Returns the packs, and reports those that are missing.
@@ -114,15 +137,15 @@ pub(crate) async fn list_packs(job: &Job) -> Result<BTreeMap<String, Listed>> {
     Ok(packs)
 }
 
-/// Returns a catalog of the good blocks, and the packs that are damaged or unreadable. A pack that is not due is read only if its
-/// index does not fit.
+/// Adds the good blocks to the catalog, and returns the packs that are damaged or unreadable. A pack that is not due is read only if
+/// its index does not fit.
 async fn check_packs(
     job: &Job,
+    catalog: &Catalog,
     packs: BTreeMap<String, Listed>,
     is_due: impl Fn(&String) -> bool,
     distrust: impl AsyncFn(&String),
-) -> Result<(Catalog, BTreeSet<String>)> {
-    let catalog = Catalog::empty(job)?;
+) -> Result<BTreeSet<String>> {
     let check = async |(name, listed): (String, Listed)| {
         let index = if is_due(&name) { None } else { catalog::read_index(job, &name).await? };
         let checked = match index.filter(|entries| catalog::is_as_listed(job, entries, listed)) {
@@ -144,7 +167,7 @@ async fn check_packs(
         damaged.extend((!is_whole).then(|| name.clone()));
         catalog.add_listed(name, listed, false, &good)?;
     }
-    Ok((catalog, damaged))
+    Ok(damaged)
 }
 
 /// Reads and hashes a pack, and reports what is wrong. Returns its good blocks, and whether it is free of damage. One that
@@ -176,14 +199,23 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
     Ok((good, false))
 }
 
-/// Whether a backup still has all that it had. `whole` are the pins that need no further walk.
-async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut Table) -> Result<bool> {
+/// Whether a backup still has all that it had. `None`: it was pruned meanwhile. `whole` are the pins that need no further walk.
+async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut Table) -> Result<Option<bool>> {
+    let is_pruned = async || manifest::list_objects(&job.bucket).await.map(|listed| is_removed(backup, &listed));
     let mut is_intact = job.unless_damaged(backup.check_manifest()).await?.is_some();
-    let absent = job.unless_damaged(Absent::read(job, backup).await).await?;
+    let absent = Absent::read(job, backup).await;
+    if absent.is_err() && is_pruned().await? {
+        return Ok(None);
+    }
+    let absent = job.unless_damaged(absent).await?;
     is_intact &= absent.is_some();
     let absent = absent.unwrap_or_default();
     for file in backup.lists().filter(|file| !file.starts_with(ABSENT)) {
-        let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?;
+        let entries = backup.read(&job.bucket, file).await;
+        if entries.is_err() && is_pruned().await? {
+            return Ok(None);
+        }
+        let entries = job.unless_damaged(entries).await?;
         is_intact &= entries.is_some();
         for pin in entries.into_iter().flatten().filter_map(StateEntry::into_pin) {
             let loss = match manifest::lacks_content(file) {
@@ -196,7 +228,7 @@ async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut
             }
         }
     }
-    Ok(is_intact)
+    Ok(Some(is_intact))
 }
 
 async fn check_pin(job: &Job, catalog: &Catalog, pin: &Pin, whole: &mut Table) -> Result<Option<String>> {

@@ -3,6 +3,7 @@
 use super::world::World;
 use crate::error::Error;
 use crate::pack;
+use cluster_types::backup::BackupState;
 use futures::future::join;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -118,6 +119,26 @@ async fn a_prune_never_harms_a_backup_that_runs_at_the_same_time() {
         }
     }
     assert!(outcomes.is_superset(&[(true, true), (true, false), (false, true)].into()), "{outcomes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_verification_during_a_prune_finds_no_damage() {
+    let before = prunable().await;
+    for (verify_pace, prune_pace) in [(10, 10), (1, 10), (10, 1)] {
+        for lead in (-300..300_i64).step_by(7) {
+            let world = before.fork();
+            let wait = |lead: i64| lead.max(0).unsigned_abs();
+            let ((objects, states), pruned) =
+                join(after(wait(-lead), world.verify_at(verify_pace)), after(wait(lead), world.prune(prune_pace)))
+                    .await;
+            let case =
+                format!("paces {verify_pace} and {prune_pace}, lead {lead}: {objects:?}, {states:?}, {pruned:?}");
+
+            assert!(pruned.is_ok() && objects.is_empty(), "{case}");
+            assert_eq!(states.last(), Some(&BackupState::Complete), "{case}");
+            assert!(!states.contains(&BackupState::Damaged), "{case}");
+        }
+    }
 }
 
 /// Two backups at the same time have stored each block twice. A verification retires one copy while a prune removes the

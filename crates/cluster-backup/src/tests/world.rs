@@ -196,7 +196,11 @@ impl World {
 
     /// The damaged objects, and the state of each backup.
     pub(super) async fn verify(&self) -> (Vec<String>, Vec<BackupState>) {
-        let (job, mut reports) = self.job(0);
+        self.verify_at(0).await
+    }
+
+    pub(super) async fn verify_at(&self, millis: u64) -> (Vec<String>, Vec<BackupState>) {
+        let (job, mut reports) = self.job(millis);
         let mut objects = Vec::new();
         let mut states = Vec::new();
         verify::run(&job, &self.history(), None).await.unwrap();
