@@ -7,8 +7,8 @@ use bytes::Bytes;
 use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
-use cluster_types::Cid;
 use cluster_types::integrity::StoredLinks;
+use cluster_types::{Cid, Pin};
 use dag::links::{CBOR, DAG_JOSE, DAG_JSON, JSON, links_of};
 
 /// The links of a block, unless the daemon can fail to decode it.
@@ -39,6 +39,25 @@ impl IpfsHttp {
             Stored::Hidden | Stored::Unsupported if !self.has_block(&cid).await? => StoredLinks::Unproven,
             _ => StoredLinks::Unknown,
         })
+    }
+
+    /// Whether the root of a pin is stored, and the blocks that it links to, if the pin needs them.
+    pub(super) async fn has_top(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        if !self.has_block(&pin.cid).await? {
+            return Ok(false);
+        }
+        if pin.max_depth == 0 {
+            return Ok(true);
+        }
+        let StoredLinks::Stored(links) = self.links_of_stored(pin.cid).await? else {
+            return Err(ConnectorError::Unavailable(format!("the IPFS daemon cannot read the block {}", pin.cid)));
+        };
+        for link in links {
+            if !self.has_block(&link).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// `dag/get` answers with dag-json, and reads no other block. No pin can follow a block that it reads and fails to decode.

@@ -470,12 +470,13 @@ impl IpfsConnector for IpfsHttp {
         }
     }
 
-    /// A `pin/add` that has waited for a collection stores its root again. So right after one, all blocks are looked up.
+    /// A `pin/add` that has waited for a collection stores its root again. So right after one, all blocks are looked up. Later,
+    /// the root and its links stand for the rest, which can be terabytes: a direct pin of any CID with that hash keeps only the root.
     async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
         const RIGHT_AFTER: Duration = Duration::from_secs(60);
         let ended_at = *self.collecting.read().await;
         if ended_at.is_none_or(|at| self.clock.now().mono.saturating_sub(at) > RIGHT_AFTER) {
-            return self.has_block(&pin.cid).await;
+            return self.has_top(pin).await;
         }
         match self.check_stored(pin).await {
             Err(ConnectorError::NotFound(_)) => Ok(false),

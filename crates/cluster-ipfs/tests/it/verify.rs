@@ -374,4 +374,6 @@ async fn a_root_that_is_stored_again_after_a_collection_does_not_stand_for_its_c
     store(&*connector, &blocks[..1]).await;
 
     assert_eq!(connector.outlives_collection(&pin).await, Ok(false));
+    let (restarted, _tasks) = crate::connector(&kubo).await;
+    assert_eq!(restarted.outlives_collection(&pin).await, Ok(false));
 }

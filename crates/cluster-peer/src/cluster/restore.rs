@@ -188,10 +188,7 @@ impl MainCluster {
             pin.options.expire_at = Timestamp::ZERO;
         }
         let (mut content, mut peers) = self.prefer_holders(pin.reference.unwrap_or(pin.cid), &mut pin).await?;
-        if content == Remains::Stored
-            && pin.max_depth < 0
-            && self.stored_pin(pin.cid).await?.is_some_and(|other| other.kind == PinType::Data && other.max_depth == 0)
-        {
+        if content == Remains::Stored && pin.max_depth < 0 && self.has_direct_pin(pin.cid).await? {
             content = Remains::Unknown;
         }
         if let Some(list) = pin.reference.filter(|_| content == Remains::Stored) {
@@ -207,6 +204,16 @@ impl MainCluster {
         }
         let (cid, name, peers) = (pin.cid, pin.options.name.clone(), peers.into_iter().collect());
         Ok((pin, shards, Restored { cid, name, owner, content, peers, was_expired, error: String::new() }))
+    }
+
+    /// Both versions of a CID name the same block.
+    async fn has_direct_pin(&self, cid: Cid) -> Result<bool, ClusterError> {
+        for cid in [cid].into_iter().chain(cid.other_version()) {
+            if self.stored_pin(cid).await?.is_some_and(|pin| pin.kind == PinType::Data && pin.max_depth == 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds the peers that have a block, and makes a pin prefer them. Former holders come first: another peer can have
