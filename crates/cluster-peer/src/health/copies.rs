@@ -249,6 +249,10 @@ impl Copies {
             self.below.pins += 1;
             note_oldest(&mut self.below, &it.pin);
         }
+        // All its peers are down, and a former holder keeps its copy for them.
+        if found > 0 && it.possible == 0 {
+            self.below.without_copy = self.below.without_copy.saturating_sub(1);
+        }
         if found == 0 && it.possible > 0 {
             self.lacks_part |= it.pin.kind.is_part();
             *match (it.is_new, has_never_arrived) {

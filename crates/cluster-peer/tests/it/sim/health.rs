@@ -9,7 +9,7 @@ use cluster_testkit::disk::DiskFault;
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::problem::ProblemKind;
 use cluster_types::store::Datastore;
-use cluster_types::{Condition, DrainOrder, Pin, PinOptions, TrackerStatus};
+use cluster_types::{Condition, DrainOrder, Edit, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +40,25 @@ fn an_old_pin_that_a_draining_peer_still_holds_lacks_no_copy() {
 
     assert_ne!(cluster.stored(0, 1).expect("a pin").allocations, [cluster.id(1)]);
     assert_eq!((first.pins_left, health(&cluster)), (1, (Condition::Ok, 0, 0)));
+}
+
+#[test]
+fn a_pin_is_not_critical_if_the_peer_stops_to_which_it_is_moving() {
+    let mut cluster = Cluster::of(3, &Setup { repins: false, ..setup(1, 1) });
+    cluster.peers[2].daemon.hold(cid(1));
+    cluster.pin_at(0, 1, cluster.id(1));
+    cluster.run(5);
+    let (consensus, moved) = (cluster.peers[0].consensus(), Edit::Place(cid(1), vec![cluster.id(2)]));
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![moved]).await }).expect("logged");
+    cluster.run(5);
+
+    cluster.crash(2);
+    cluster.run(120);
+    assert_eq!(health(&cluster), (Condition::Degraded, 1, 0));
+
+    cluster.crash(1);
+    cluster.run(120);
+    assert_eq!(health(&cluster), (Condition::Critical, 1, 1));
 }
 
 #[test]
