@@ -562,6 +562,9 @@ impl IpfsConnector for Embedded {
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
+        if self.node.blocking(|node| node.store.has_untraced_damage()).await? {
+            warnings.push("blocks can be damaged or missing, and it is looking for the pins that need them".into());
+        }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         warnings.extend(self.node.own.denied.warnings());
         if let Some(host) = &self.node.sources.outside

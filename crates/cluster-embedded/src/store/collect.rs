@@ -64,8 +64,7 @@ impl Blockstore {
     ) -> Result<Collected, BlockError> {
         let _one_at_a_time = self.collecting.lock();
         let _lease = self.lease_all();
-        self.check_segments()?;
-        self.index_unindexed()?;
+        self.complete_index()?;
         let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let before = self.bytes();
         let with_garbage = self.with_garbage(&live_bytes);
@@ -116,8 +115,7 @@ impl Blockstore {
     ) -> Result<Vec<Cid>, BlockError> {
         {
             let _one_at_a_time = self.collecting.lock();
-            self.check_segments()?;
-            self.index_unindexed()?;
+            self.complete_index()?;
         }
         let removed = self.remove(cids, roots)?;
         let _one_at_a_time = self.collecting.lock();
@@ -134,6 +132,13 @@ impl Blockstore {
             ))),
             None => Ok(removed),
         }
+    }
+
+    /// A record without a row counts as garbage, so all others must have theirs. The caller must hold `collecting`.
+    fn complete_index(&self) -> Result<(), BlockError> {
+        self.note_losses()?;
+        self.index_returned()?;
+        self.index_unindexed()
     }
 
     /// The segments that have more than these bytes of records.

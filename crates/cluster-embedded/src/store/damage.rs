@@ -192,11 +192,19 @@ impl Blockstore {
 
     /// Compares the files with the lengths that they had at their last syncs. Blocks that were in a missing part, or in
     /// a part in which the start has found damage, count as missing from then on. Only if there is such a part, this
-    /// reads the whole index.
+    /// reads the whole index. Files that are back count again.
     ///
     /// # Errors
     /// When the folder or the index cannot be read.
     pub fn check_segments(&self) -> Result<(), BlockError> {
+        self.note_losses()?;
+        // A collection that is running has looked already.
+        let Some(_no_collection) = self.collecting.try_lock() else { return Ok(()) };
+        self.index_returned()
+    }
+
+    /// The part of that which finds what is missing.
+    pub(super) fn note_losses(&self) -> Result<(), BlockError> {
         self.disks.check();
         self.advance_generations();
         let mut suspects = lock(&self.suspects);
@@ -212,26 +220,23 @@ impl Blockstore {
         }
         self.sync()?;
         self.check_parts(&suspects)?;
-        self.index.set_lengths(short.into_iter().map(|(number, length)| (number, length.unwrap_or(0))))?;
+        let synced = self.index.lengths()?;
+        self.index.set_lost(synced.into_iter().filter(|(number, _)| short.get(number) == Some(&None)))?;
+        self.index.set_lengths(short.into_iter().filter_map(|(number, length)| Some((number, length?))))?;
         suspects.clear();
         Ok(())
     }
 
-    /// Returns the segments that are shorter than they were, with their lengths. `None`: the file is missing. One that
-    /// is back is listed again.
+    /// Returns the segments that are shorter than they were, with their lengths. `None`: the file is missing.
     fn short_segments(&self) -> Result<BTreeMap<u32, Option<u64>>, BlockError> {
         let mut short = BTreeMap::new();
-        for (number, synced) in self.index.lengths()? {
+        for (number, synced) in self.index.lengths()?.into_iter().filter(|(_, synced)| *synced > 0) {
             let path = self.disks.path(number);
             let length = match self.disks.with_file(number, Calls::metadata) {
                 Ok(metadata) => Some(metadata.len()),
                 Err(error) if is_loss(&error) => None,
                 Err(error) => return Err(BlockError::io(&path, &error)),
             };
-            if let (0, Some(length @ 1..)) = (synced, length) {
-                lock(&self.log).add_segment(number, self.disks.place(number), length);
-                self.index.set_lengths([(number, length)])?;
-            }
             if length.unwrap_or(0) < synced {
                 let what = if length.is_some() { "truncated" } else { "missing" };
                 if !self.disks.all.iter().any(Disk::is_lost) {

@@ -80,6 +80,21 @@ pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool
     Ok(is_older)
 }
 
+/// Has these segments of a disk read again if the index does not know its state: the index was built without the disk, or is older. It can
+/// have used their numbers for other segments. Call this after [`is_older`].
+pub(super) fn doubt_if_unseen(
+    disk: &Disk,
+    index: &Index,
+    segments: impl Iterator<Item = u32>,
+) -> Result<(), BlockError> {
+    let Some(found) = disk.generation.lock().clone() else { return Ok(()) };
+    if index.generation(&found.id)? == 0 || found.is_ahead(index)? {
+        index.set_lengths(segments.map(|number| (number, 0)))?;
+        index.set_generation(&found.id, found.number)?;
+    }
+    Ok(())
+}
+
 /// Gives up the disks that are in an older state. Call this before their segments are read.
 pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
     if disks.node_folder.is_some() {

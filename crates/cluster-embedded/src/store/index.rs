@@ -14,7 +14,7 @@ const CHECKPOINT: &[u8] = b"checkpoint";
 
 /// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the number of a segment. Such a row has the
 /// length of the segment at its last sync. That of a lost segment is 0, and stays, so that its number is not used
-/// again.
+/// again. The length that it had can follow. A segment whose blocks may lack rows has the length 0 too.
 const LENGTH: &[u8] = b"segment/";
 
 /// The key of an empty row in [`Table::BlockMeta`] that exists while damage was not traced to the pins that it affects.
@@ -117,10 +117,25 @@ impl Index {
         let (mut lengths, last) = (BTreeMap::new(), length_key(u32::MAX));
         self.store.scan(Table::BlockMeta, Bound::Included(LENGTH), Bound::Excluded(&last), &mut |key, row| {
             let number = key.strip_prefix(LENGTH).and_then(|number| number.try_into().ok()).map(u32::from_be_bytes);
-            lengths.extend(number.zip(row[..].try_into().ok().map(u64::from_be_bytes)));
+            lengths.extend(number.zip(row.first_chunk().copied().map(u64::from_be_bytes)));
             ControlFlow::Continue(())
         })?;
         Ok(lengths)
+    }
+
+    /// Records that these segments are lost, each with the length that it had.
+    pub(super) fn set_lost(&self, lengths: impl IntoIterator<Item = (u32, u64)>) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        for (segment, length) in lengths {
+            batch.put(Table::BlockMeta, length_key(segment), [[0; 8], length.to_be_bytes()].concat());
+        }
+        if batch.is_empty() { Ok(()) } else { self.store.write(batch) }
+    }
+
+    /// Up to where the blocks of a segment have rows, also if it is lost. 0: that is unknown.
+    pub(super) fn indexed_length(&self, segment: u32) -> Result<u64, StoreError> {
+        let row = self.store.get(Table::BlockMeta, &length_key(segment))?;
+        Ok(row.and_then(|row| row.last_chunk().copied()).map_or(0, u64::from_be_bytes))
     }
 
     pub(super) fn set_lengths(&self, lengths: impl IntoIterator<Item = (u32, u64)>) -> Result<(), StoreError> {
@@ -140,7 +155,7 @@ impl Index {
     /// The length that a segment had at its last sync.
     pub(super) fn length(&self, segment: u32) -> Result<u64, StoreError> {
         let row = self.store.get(Table::BlockMeta, &length_key(segment))?;
-        Ok(row.and_then(|row| row[..].try_into().ok()).map_or(0, u64::from_be_bytes))
+        Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
     }
 
     /// Removes everything, so that the next start reads all segments.

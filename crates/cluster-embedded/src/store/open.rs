@@ -64,9 +64,15 @@ impl Blockstore {
             sizes.retain(|number, _| !disks.of(*number).is_lost());
         };
         let (checkpoint, synced) = (index.checkpoint()?, index.lengths()?);
+        // Earlier ones that have returned get their lengths when they have been read.
+        let is_unread = |number: &u32| *number < checkpoint && synced.get(number) == Some(&0);
         let grown = sizes.iter().filter(|(number, size)| synced.get(number).is_none_or(|synced| synced < size));
+        let grown = grown.filter(|(number, _)| !is_unread(number));
+        let is_short = |(number, synced): (&u32, &u64)| sizes.get(number).unwrap_or(&0) < synced;
+        let is_damaged = !suspects.is_empty() || synced.iter().any(is_short);
         // Reads must work on a full disk.
-        if let Err(error) = index.set_lengths(grown.map(|(number, size)| (*number, *size))) {
+        let noted = if is_damaged { index.set_untraced(true) } else { Ok(()) };
+        if let Err(error) = noted.and(index.set_lengths(grown.map(|(number, size)| (*number, *size)))) {
             tracing::warn!(%error, "cannot record the lengths of the segments; the next start retries");
         }
         // New blocks do not go into a file that has proved bad.
@@ -178,6 +184,12 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
             }
             disks.set_place(new, at);
             sizes.insert(new, size);
+        }
+    }
+    for (at, disk) in disks.all.iter().enumerate().skip(1).filter(|(_, disk)| !disk.is_lost()) {
+        let unread = sizes.range(..checkpoint).map(|(number, _)| *number).filter(|number| disks.place(*number) == at);
+        if let Err(error) = generation::doubt_if_unseen(disk, index, unread) {
+            disk.lose(error.to_string());
         }
     }
     sizes.retain(|number, _| !disks.of(*number).is_lost());

@@ -1,15 +1,15 @@
-//! Uses a disk again that has returned, or was replaced, while the node runs. The rows of its blocks are still in the index,
-//! and a read of each clears its flag for damage.
+//! Uses a disk or a segment again that has returned, or was replaced. Usually the rows of its blocks are still in the index, and a
+//! read of each clears its flag for damage. But a number does not prove that: a segment is read unless it has the length that the
+//! index knows, on a disk whose state the index has seen.
 
 use super::calls::Calls;
-use super::disks::{Disk, Marker, Unusable};
+use super::disks::{Disk, Marker, Unusable, is_loss};
 use super::error::BlockError;
 use super::log::sync_folder;
 use super::open::{renew, sizes};
-use super::segment::{Scan, path};
+use super::segment::{Key, Location, MAGIC, Scan, path};
 use super::{Blockstore, generation, lock};
 use cid::Cid;
-use std::io;
 
 impl Blockstore {
     /// The numbers of the disks that cannot be used, except for those at which a call still hangs.
@@ -34,28 +34,25 @@ impl Blockstore {
         let disk = &self.disks.all[at];
         // Until the index knows all its blocks, it is not known what they link to.
         let _no_collection = lock(&self.collecting);
-        let _nothing_moves = lock(&self.moving);
         let marker = match marker {
             Ok(_) if generation::is_older(&self.disks, disk, &self.index)? => Err(Unusable(generation::OLDER.into())),
             marker => marker,
         };
         let Ok(marker) = marker.map_err(|reason| disk.stays_lost(reason)) else { return Ok(false) };
-        let unknown = {
+        {
+            let _nothing_moves = lock(&self.moving);
             let _not_checked = lock(&self.suspects);
-            let unknown = self.find_returned_segments(at)?;
+            self.list_returned_segments(at)?;
             disk.use_with(marker);
-            unknown
-        };
-        for number in unknown {
-            self.index_segment(disk, number).inspect_err(|error| disk.lose(error.to_string()))?;
         }
+        self.index_returned_at(at).inspect_err(|error| disk.lose(error.to_string()))?;
         lock(&self.held_in_generation).remove(&at);
         tracing::info!(disk = %disk.name(), "a disk is used again");
         Ok(true)
     }
 
-    /// Lists the segments of a disk again. Those that the index does not know get new numbers, as at a start, which are returned.
-    fn find_returned_segments(&self, at: usize) -> Result<Vec<u32>, BlockError> {
+    /// Lists the segments of a disk again. Those whose numbers are unknown or in use get new ones, as at a start.
+    fn list_returned_segments(&self, at: usize) -> Result<(), BlockError> {
         let disk = &self.disks.all[at];
         let failed = |error| BlockError::io(&disk.segments, &error);
         let found = sizes(&disk.calls, &disk.segments).map_err(failed)?;
@@ -64,43 +61,94 @@ impl Blockstore {
         let _reported_to_its_writers = self.sync();
         let lengths = self.index.lengths()?;
         lock(&self.log).forget_lost();
-        let mut unknown = Vec::new();
-        for (number, size) in found {
+        let mut listed = Vec::new();
+        let mut is_any_renamed = false;
+        for (mut number, size) in found {
             let is_free = !lock(&self.log).sizes().contains_key(&number);
             self.files.close(number);
-            if let Some(synced) = lengths.get(&number).filter(|_| is_free) {
-                lock(&self.log).add_segment(number, at, size);
-                self.index.set_lengths((*synced == 0).then_some((number, size)))?;
-                continue;
+            if !is_free || !lengths.contains_key(&number) {
+                let new = lock(&self.log).take_number_above(last);
+                disk.calls.rename(&path(&disk.segments, number), &path(&disk.segments, new)).map_err(failed)?;
+                is_any_renamed = true;
+                number = new;
             }
-            let new = lock(&self.log).take_number_above(last);
-            disk.calls.rename(&path(&disk.segments, number), &path(&disk.segments, new)).map_err(failed)?;
-            lock(&self.log).add_segment(new, at, size);
-            unknown.push(new);
+            // The rows of a shorter one are checked as after any truncation.
+            if lengths.get(&number).is_none_or(|synced| (1..size).contains(synced)) {
+                self.index.set_lengths([(number, 0)])?;
+            }
+            lock(&self.log).add_segment(number, at, size);
+            listed.push(number);
         }
-        if !unknown.is_empty() {
+        if is_any_renamed {
             sync_folder(disk)?;
         }
-        Ok(unknown)
+        generation::doubt_if_unseen(disk, &self.index, listed.into_iter())
     }
 
-    /// Gives rows to the good blocks of a segment that are missing. Its length is recorded last, and makes it known.
-    fn index_segment(&self, disk: &Disk, number: u32) -> Result<(), BlockError> {
+    /// Looks for the lost segments on all disks, and gives rows to their blocks. The caller must hold `collecting`.
+    pub(super) fn index_returned(&self) -> Result<(), BlockError> {
+        let usable = (0..self.disks.all.len()).filter(|at| !self.disks.all[*at].is_lost());
+        // An unreadable file must not hold up the other disks.
+        usable.map(|at| self.index_returned_at(at)).fold(Ok(()), Result::and)
+    }
+
+    fn index_returned_at(&self, at: usize) -> Result<(), BlockError> {
+        let disk = &self.disks.all[at];
+        let mut result = Ok(());
+        for (number, _) in self.index.lengths()?.into_iter().filter(|(_, synced)| *synced == 0) {
+            let _does_not_move = lock(&self.moving);
+            let is_listed = lock(&self.log).sizes().contains_key(&number) && !self.disks.of(number).is_lost();
+            if is_listed && self.disks.place(number) != at {
+                continue;
+            }
+            let path = path(&disk.segments, number);
+            let indexed = match disk.calls.metadata(&path).map(|file| file.len()) {
+                Ok(size) if size >= MAGIC.len() as u64 => self.index_segment(at, number, size),
+                Err(error) if !is_loss(&error) => Err(BlockError::io(&path, &error)),
+                // An empty file can be the beginning of a copy, and stays.
+                _ => {
+                    lock(&self.log).shorten(number, None);
+                    Ok(())
+                }
+            };
+            result = result.and(indexed);
+        }
+        result
+    }
+
+    /// Lists a segment, and gives rows to its good blocks that are missing. Its length is recorded last, and makes it known.
+    fn index_segment(&self, at: usize, number: u32, size: u64) -> Result<(), BlockError> {
+        let disk = &self.disks.all[at];
+        let path = path(&disk.segments, number);
+        lock(&self.log).add_segment(number, at, size);
+        self.files.close(number);
+        if self.index.indexed_length(number)? != size {
+            let missing = self.missing_rows(disk, number)?;
+            if !missing.is_empty() {
+                renew(disk, &path)?;
+                self.files.close(number);
+            }
+            missing.into_iter().try_for_each(|row| self.put_back(row))?;
+        }
+        Ok(self.index.set_lengths([(number, size)])?)
+    }
+
+    /// The good records of a segment whose blocks cannot be read by their rows.
+    fn missing_rows(&self, disk: &Disk, number: u32) -> Result<Vec<(Key, Location)>, BlockError> {
         let path = path(&disk.segments, number);
         let failed = |error| BlockError::io(&path, &error);
-        renew(disk, &path)?;
-        let mut scan = match Scan::open(&disk.calls, &path) {
-            // Nothing was written to it.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return self.remove_segment(number, &path),
-            scan => scan.map_err(failed)?,
-        };
+        let mut scan = Scan::open(&disk.calls, &path).map_err(failed)?;
         let mut checker = self.checker();
+        let mut missing = Vec::new();
         while let Some(record) = scan.next_good().map_err(failed)? {
-            if checker.get(&Cid::new_v1(dag::RAW, record.key))?.is_none() && record.matches_hash() {
-                self.put_back((record.key, record.location(number, scan.offset())))?;
+            let location = record.location(number, scan.offset());
+            if self.row(&record.key)? != Some(location)
+                && checker.get(&Cid::new_v1(dag::RAW, record.key))?.is_none()
+                && record.matches_hash()
+            {
+                missing.push((record.key, location));
             }
         }
-        let size = disk.calls.metadata(&path).map_err(failed)?.len();
-        Ok(self.index.set_lengths([(number, size)])?)
+        Ok(missing)
     }
 }

@@ -152,7 +152,8 @@ async fn a_disk_that_is_away_costs_only_its_blocks_and_they_count_again_when_it_
     fill(&made, [2, 12, 13]).await;
     shelf.mount(1, &away);
     let made = restarted(made, shelf.config("0", &capacities)).await;
-    assert_eq!((missing(&made, 14).await, warnings(&made).await), (vec![], String::new()));
+    assert_eq!(missing(&made, 14).await, [0; 0]);
+    until_all_are_back(&made).await;
 }
 
 #[tokio::test]
@@ -194,7 +195,8 @@ async fn an_older_state_of_a_disk_is_not_used_unless_a_rebuild_accepts_it() {
 
     swap(&older, &newer).expect("swapped");
     let made = reopen_with(config.clone(), folder, store);
-    assert_eq!((missing(&made, 4).await, warnings(&made).await), (vec![], String::new()));
+    assert_eq!(missing(&made, 4).await, [0; 0]);
+    until_all_are_back(&made).await;
     let (folder, store) = stopped(made).await;
 
     swap(&newer, &older).expect("swapped");
@@ -321,12 +323,17 @@ async fn the_disks_of_another_peer_are_left_alone_until_a_rebuild_takes_them_eve
     assert_eq!(missing(&restarted(made, shelf.config("5MB", &capacities)).await, 12).await, [0; 0]);
 }
 
-/// Runs the node until no disk is lost.
+/// Runs the node until no disk is lost, and all damage is traced.
 async fn until_all_are_back(made: &Made) {
+    until(made, async || warnings(made).await.is_empty()).await;
+}
+
+/// Runs the node until a condition holds.
+async fn until(made: &Made, holds: impl AsyncFn() -> bool) {
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
     let are_back = async {
-        while !warnings(made).await.is_empty() {
+        while !holds().await {
             made.clock.advance(Duration::from_secs(10));
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -380,6 +387,79 @@ async fn segments_that_the_index_does_not_know_are_read_when_their_disk_returns(
     made.node.repo_gc().await.expect("collected");
     assert_eq!(missing(&made, 12).await, [0; 0]);
     assert_eq!(missing(&restarted(made, config).await, 12).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_segment_is_read_if_it_returns_to_an_older_index() {
+    for has_generation in [true, false] {
+        let shelf = Shelf::new();
+        let config = shelf.config("0", &["200MB"]);
+        let (folder, store) = stopped(filled(config.clone(), 1).await).await;
+        let older = Arc::new(store.copy());
+        let made = reopen_with(config.clone(), folder, store);
+        fill(&made, 1..3).await;
+        let (folder, _) = stopped(made).await;
+        assert_eq!(segments(&shelf.disk(0)).len(), 1);
+        if !has_generation {
+            fs::remove_file(shelf.disk(0).join("generation")).expect("removed");
+        }
+        let away = shelf.unmount(0);
+        let made = reopen_with(config, folder, older);
+        assert!(made.node.repo_gc().await.is_err());
+
+        shelf.mount(0, &away);
+        until(&made, async || !warnings(&made).await.contains("cannot be used") && missing(&made, 3).await.is_empty())
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_segment_is_not_taken_for_another_one_with_its_number_and_its_length() {
+    for returns_at_a_start in [false, true] {
+        let shelf = Shelf::new();
+        let (folder, store) = stopped(filled(shelf.config("0", &["20MB"]), 4).await).await;
+        let first = shelf.unmount(0);
+        fs::remove_dir(shelf.disk(0)).expect("removed");
+        let config = shelf.config("0", &["20MB"]);
+        let mut other = shelf.config("0", &["20MB"; 2]);
+        other.disks.remove(0);
+        drop(Repository::rebuild(&other, folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+        let made = reopen_with(other.clone(), folder, store);
+        fill(&made, 4..10).await;
+        let (folder, store) = stopped(made).await;
+        fs::remove_dir_all(shelf.disk(1)).expect("it is broken");
+        if returns_at_a_start {
+            shelf.mount(0, &first);
+        }
+        let made = reopen_with(config, folder, store);
+        if !returns_at_a_start {
+            shelf.mount(0, &first);
+            until(&made, async || !warnings(&made).await.contains("cannot be used")).await;
+        }
+
+        made.node.repo_gc().await.expect("collected");
+
+        assert_eq!(missing(&made, 4).await, [0; 0], "{returns_at_a_start}");
+    }
+}
+
+#[tokio::test]
+async fn a_segment_that_is_missing_at_a_start_is_found_when_it_is_back_on_any_disk() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let (folder, store) = stopped(filled(config.clone(), 1).await).await;
+    let segment = segments(&shelf.disk(0)).remove(0);
+    let aside = shelf.0.path().join("aside");
+    fs::rename(&segment, &aside).expect("moved");
+    let made = reopen_with(config, folder, store);
+    assert!(warnings(&made).await.contains("looking for the pins"));
+    until_all_are_back(&made).await;
+    assert_eq!(missing(&made, 1).await, [0]);
+
+    fs::rename(&aside, shelf.disk(1).join("segments").join(segment.file_name().expect("a name"))).expect("moved");
+    made.node.repo_gc().await.expect("collected");
+
+    assert_eq!(missing(&made, 1).await, [0; 0]);
 }
 
 #[tokio::test]
