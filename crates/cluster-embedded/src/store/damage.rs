@@ -221,8 +221,7 @@ impl Blockstore {
         self.sync()?;
         self.check_parts(&suspects)?;
         let synced = self.index.lengths()?;
-        self.index.set_lost(synced.into_iter().filter(|(number, _)| short.get(number) == Some(&None)))?;
-        self.index.set_lengths(short.into_iter().filter_map(|(number, length)| Some((number, length?))))?;
+        self.index.set_lost(synced.into_iter().filter(|(number, _)| short.contains_key(number)))?;
         suspects.clear();
         Ok(())
     }

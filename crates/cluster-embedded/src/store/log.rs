@@ -149,6 +149,10 @@ impl Log {
 
     /// Records a segment that has returned. Nothing more is written to it.
     pub(super) fn add_segment(&mut self, segment: u32, disk: usize, size: u64) {
+        if segment >= self.next {
+            self.seal();
+            self.next = segment + 1;
+        }
         self.set_place(segment, disk);
         self.shorten(segment, Some(size));
     }

@@ -64,10 +64,9 @@ impl Blockstore {
             sizes.retain(|number, _| !disks.of(*number).is_lost());
         };
         let (checkpoint, synced) = (index.checkpoint()?, index.lengths()?);
-        // Earlier ones that have returned get their lengths when they have been read.
-        let is_unread = |number: &u32| *number < checkpoint && synced.get(number) == Some(&0);
-        let grown = sizes.iter().filter(|(number, size)| synced.get(number).is_none_or(|synced| synced < size));
-        let grown = grown.filter(|(number, _)| !is_unread(number));
+        // Earlier ones get their lengths when they have been read.
+        let grown =
+            sizes.range(checkpoint..).filter(|(number, size)| synced.get(number).is_none_or(|synced| synced < size));
         let is_short = |(number, synced): (&u32, &u64)| sizes.get(number).unwrap_or(&0) < synced;
         let is_damaged = !suspects.is_empty() || synced.iter().any(is_short);
         // Reads must work on a full disk.
@@ -150,8 +149,8 @@ fn list(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
 
 /// Finds the segments of all disks, and returns their sizes.
 ///
-/// The index may lack the blocks of a disk that was away, and its numbers may have been used again. A move that was
-/// interrupted leaves a number on two disks, too. Such segments get new numbers, so that they are read like the latest.
+/// The numbers of a disk that was away may have been used again. A move that was interrupted leaves a number on two disks,
+/// too. Such segments get new numbers, so that they are read like the latest.
 fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, BlockError> {
     let mut found = BTreeMap::<u32, Vec<(usize, u64)>>::new();
     for (at, disk) in disks.all.iter().enumerate().filter(|(_, disk)| !disk.is_lost()) {
@@ -169,10 +168,7 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
         let is_twice = files.len() > 1;
         for (at, size) in files {
             let (folder, mut new) = (&disks.all[at].segments, number);
-            // A length that differs from that of the last sync means damage, or another segment. That of a lost one is 0.
-            let is_unknown =
-                at > 0 && number < checkpoint && known.get(&number).is_none_or(|known| ![0, size].contains(known));
-            if is_twice || is_unknown {
+            if is_twice {
                 last += 1;
                 new = last;
                 let renamed = disks.all[at].calls.rename(&path(folder, number), &path(folder, new));
@@ -186,10 +182,12 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
             sizes.insert(new, size);
         }
     }
-    for (at, disk) in disks.all.iter().enumerate().skip(1).filter(|(_, disk)| !disk.is_lost()) {
+    for (at, disk) in disks.all.iter().enumerate().filter(|(_, disk)| !disk.is_lost()) {
         let unread = sizes.range(..checkpoint).map(|(number, _)| *number).filter(|number| disks.place(*number) == at);
-        if let Err(error) = generation::doubt_if_unseen(disk, index, unread) {
-            disk.lose(error.to_string());
+        match generation::doubt_if_unseen(disk, index, unread) {
+            Ok(()) => {}
+            Err(error) if at == 0 => return Err(error),
+            Err(error) => disk.lose(error.to_string()),
         }
     }
     sizes.retain(|number, _| !disks.of(*number).is_lost());
@@ -283,22 +281,25 @@ fn recover(
 /// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them:
 /// if one has failed before, Linux has marked their pages as clean. Without space for a copy, the segment is
 /// overwritten with its own bytes.
-pub(super) fn renew(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
+fn renew(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
     let calls = &disk.calls;
     let copy = disk.segments.join(COPY);
-    let write_to = |to| write_again(&calls.open(segment)?, &to);
-    let copied = calls.create(&copy).and_then(write_to).and_then(|()| calls.rename(&copy, segment));
+    let copied = calls.create(&copy).and_then(|to| write_again(&calls.open(segment)?, &to));
+    let copied = copied.and_then(|()| calls.rename(&copy, segment));
     let renewed = copied.or_else(|error| {
         let _missing = calls.remove(&copy);
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                write_to(calls.open_with(OpenOptions::new().write(true), segment)?)
-            }
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => overwrite(disk, segment),
             _ => Err(error),
         }
     });
     renewed.map_err(|e| BlockError::io(segment, &e))?;
     sync_folder(disk)
+}
+
+/// Makes a segment durable by writing its own bytes to it again.
+pub(super) fn overwrite(disk: &Disk, segment: &Path) -> io::Result<()> {
+    write_again(&disk.calls.open(segment)?, &disk.calls.open_with(OpenOptions::new().write(true), segment)?)
 }
 
 /// Not `io::copy`: with that, a file system can share the extents instead of writing them.

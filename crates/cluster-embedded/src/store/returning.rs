@@ -6,7 +6,7 @@ use super::calls::Calls;
 use super::disks::{Disk, Marker, Unusable, is_loss};
 use super::error::BlockError;
 use super::log::sync_folder;
-use super::open::{renew, sizes};
+use super::open::{overwrite, sizes};
 use super::segment::{Key, Location, MAGIC, Scan, path};
 use super::{Blockstore, generation, lock};
 use cid::Cid;
@@ -85,7 +85,7 @@ impl Blockstore {
         generation::doubt_if_unseen(disk, &self.index, listed.into_iter())
     }
 
-    /// Looks for the lost segments on all disks, and gives rows to their blocks. The caller must hold `collecting`.
+    /// Finds the files that the index does not know as they are, and gives rows to their blocks. The caller must hold `collecting`.
     pub(super) fn index_returned(&self) -> Result<(), BlockError> {
         let usable = (0..self.disks.all.len()).filter(|at| !self.disks.all[*at].is_lost());
         // An unreadable file must not hold up the other disks.
@@ -94,41 +94,57 @@ impl Blockstore {
 
     fn index_returned_at(&self, at: usize) -> Result<(), BlockError> {
         let disk = &self.disks.all[at];
-        let mut result = Ok(());
-        for (number, _) in self.index.lengths()?.into_iter().filter(|(_, synced)| *synced == 0) {
-            let _does_not_move = lock(&self.moving);
-            let is_listed = lock(&self.log).sizes().contains_key(&number) && !self.disks.of(number).is_lost();
-            if is_listed && self.disks.place(number) != at {
-                continue;
-            }
-            let path = path(&disk.segments, number);
-            let indexed = match disk.calls.metadata(&path).map(|file| file.len()) {
-                Ok(size) if size >= MAGIC.len() as u64 => self.index_segment(at, number, size),
-                Err(error) if !is_loss(&error) => Err(BlockError::io(&path, &error)),
-                // An empty file can be the beginning of a copy, and stays.
-                _ => {
-                    lock(&self.log).shorten(number, None);
-                    Ok(())
-                }
-            };
-            result = result.and(indexed);
-        }
-        result
+        // In this order, because segments before the checkpoint no longer grow.
+        let checkpoint = self.index.checkpoint()?;
+        let files = match sizes(&disk.calls, &disk.segments) {
+            Err(error) if is_loss(&error) => return Ok(()),
+            files => files.map_err(|error| BlockError::io(&disk.segments, &error))?,
+        };
+        let lengths = self.index.lengths()?;
+        // The start has read these, and the log has written the rest.
+        let is_recent = |number: &u32, size| {
+            *number >= checkpoint
+                && lengths.get(number) != Some(&0)
+                && lock(&self.log).sizes().get(number) >= Some(size)
+        };
+        let unknown =
+            files.iter().filter(|(number, size)| lengths.get(number) != Some(size) && !is_recent(number, *size));
+        unknown.map(|(number, _)| self.index_segment(at, *number)).fold(Ok(()), Result::and)
     }
 
     /// Lists a segment, and gives rows to its good blocks that are missing. Its length is recorded last, and makes it known.
-    fn index_segment(&self, at: usize, number: u32, size: u64) -> Result<(), BlockError> {
+    fn index_segment(&self, at: usize, number: u32) -> Result<(), BlockError> {
+        let _does_not_move = lock(&self.moving);
         let disk = &self.disks.all[at];
         let path = path(&disk.segments, number);
+        let failed = |error| BlockError::io(&path, &error);
+        let is_listed = lock(&self.log).sizes().contains_key(&number) && !self.disks.of(number).is_lost();
+        // It has moved, or is a second file with this number. The next start gives that another one.
+        if is_listed && self.disks.place(number) != at {
+            return Ok(());
+        }
+        let size = disk.calls.metadata(&path).map_err(failed)?.len();
+        // It can be the beginning of a copy, and stays.
+        if size < MAGIC.len() as u64 {
+            lock(&self.log).shorten(number, None);
+            return Ok(());
+        }
+        let indexed = self.index.indexed_length(number)?;
+        if indexed != size {
+            self.index.set_lengths([(number, 0)])?;
+        }
         lock(&self.log).add_segment(number, at, size);
         self.files.close(number);
-        if self.index.indexed_length(number)? != size {
+        if indexed != size {
             let missing = self.missing_rows(disk, number)?;
             if !missing.is_empty() {
-                renew(disk, &path)?;
-                self.files.close(number);
+                // In place, because somebody can still be copying the file.
+                overwrite(disk, &path).map_err(failed)?;
+                sync_folder(disk)?;
             }
             missing.into_iter().try_for_each(|row| self.put_back(row))?;
+            // Other rows can name blocks that this file lacks.
+            lock(&self.suspects).insert(number, 0);
         }
         Ok(self.index.set_lengths([(number, size)])?)
     }

@@ -11,6 +11,7 @@ use cluster_testkit::{ManualClock, TokioSpawn, eventually};
 use cluster_types::Cid;
 use cluster_types::store::{DatastoreRead, Table};
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -460,6 +461,33 @@ async fn a_segment_that_is_missing_at_a_start_is_found_when_it_is_back_on_any_di
     made.node.repo_gc().await.expect("collected");
 
     assert_eq!(missing(&made, 1).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_segment_that_a_rebuild_has_missed_is_read_when_it_is_back() {
+    for (is_own, restarts, is_copied_slowly) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
+        let shelf = Shelf::new();
+        let config = if is_own { shelf.config("20MB", &[]) } else { shelf.config("0", &["20MB"]) };
+        let (folder, store) = stopped(filled(config.clone(), 6).await).await;
+        let mut all = segments(&if is_own { folder.path().to_owned() } else { shelf.disk(0) });
+        all.sort();
+        let bytes = fs::read(&all[1]).expect("read");
+        fs::remove_file(&all[1]).expect("removed");
+        drop(Repository::rebuild(&config, folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+        let mut made = reopen_with(config.clone(), folder, store);
+        assert_eq!(missing(&made, 6).await, [2, 3]);
+
+        let mut file = fs::File::create(&all[1]).expect("created");
+        for part in bytes.chunks(if is_copied_slowly { BLOCK_BYTES + 1_000 } else { bytes.len() }) {
+            file.write_all(part).expect("written");
+            if restarts {
+                made = restarted(made, config.clone()).await;
+            }
+            made.node.repo_gc().await.expect("collected");
+        }
+
+        assert_eq!(missing(&made, 6).await, [0; 0], "{is_own} {restarts} {is_copied_slowly}");
+    }
 }
 
 #[tokio::test]
