@@ -113,8 +113,6 @@ impl MainCluster {
             match is_kept {
                 Ok(true) => return Remains::Stored,
                 Ok(false) => {}
-                // An earlier build is taken at its first word.
-                Err(error) if error.is_unknown_call() => return Remains::Stored,
                 Err(_) => remains = Remains::Unknown,
             }
         }
