@@ -15,6 +15,7 @@ pub mod burst;
 pub mod component;
 pub mod config;
 pub mod content;
+pub mod delivered;
 pub mod errors;
 pub mod file;
 pub mod ipfs_node;

@@ -19,7 +19,6 @@ mod commands;
 pub mod config;
 pub mod connector;
 mod content;
-mod delivered;
 mod deny;
 mod disks;
 mod fetch;

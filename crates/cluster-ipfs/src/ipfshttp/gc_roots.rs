@@ -8,7 +8,7 @@ use super::verify::{HIDDEN, Stored, walk};
 use super::{COLLECT, IpfsHttp, stat_call};
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::component::IpfsConnector;
+use cluster_component::component::{Blocks, IpfsConnector};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
 use cluster_types::integrity::StoredLinks;
@@ -18,6 +18,8 @@ use dag::hash::Naming;
 use dag::links::Walk;
 use dag::pb::{Kind, Link, Node, UnixFs};
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The path of the directory in the mutable file system.
@@ -53,6 +55,29 @@ impl IpfsHttp {
         }
         let directory = self.store_directory(&links).await?;
         self.daemon.call(&format!("files/cp?arg=/ipfs/{directory}&arg={PATH}"), self.timeout()).await.map(drop)
+    }
+
+    /// Stores blocks. Those of another peer are protected until their pin is here, by their root: that is the last block of an add, and
+    /// often the first of a CAR file.
+    pub(super) async fn put_and_keep(&self, blocks: Blocks) -> Result<(), ConnectorError> {
+        let began_at = self.clock.now().mono;
+        let ends = Arc::new(Mutex::new(None));
+        let noted = Arc::clone(&ends);
+        let note = move |block: &Block| {
+            if !block.is_verified() {
+                noted.lock().get_or_insert([block.cid; 2])[1] = block.cid;
+            }
+        };
+        self.put_blocks(blocks.inspect_ok(note).boxed()).await?;
+        let Some(ends) = *ends.lock() else { return Ok(()) };
+        self.delivered.keep(ends[1], ends, self.clock.now().mono);
+        // A collection that began before this can have removed blocks.
+        if *self.collecting.read().await >= Some(began_at) {
+            for root in ends {
+                self.check_stored(&Pin::new(root, PinOptions::default())).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn add_link(&self, links: &mut Vec<Cid>, cid: Cid) -> Result<(), ConnectorError> {

@@ -7,6 +7,7 @@ mod origins;
 mod pins;
 mod recorded;
 mod shards;
+mod uploads;
 mod verify;
 
 use cluster_component::component::{Component, IpfsConnector};
