@@ -321,7 +321,8 @@ async fn the_disks_of_another_peer_are_left_alone_until_a_rebuild_takes_them_eve
     shelf.mount(0, &away);
     fs::write(shelf.disk(0).join("marker"), marker).expect("written");
 
-    assert_eq!(missing(&restarted(made, shelf.config("5MB", &capacities)).await, 12).await, [0; 0]);
+    let made = restarted(made, shelf.config("5MB", &capacities)).await;
+    until(&made, async || missing(&made, 12).await.is_empty()).await;
 }
 
 /// Runs the node until no disk is lost, and all damage is traced.
@@ -467,7 +468,7 @@ async fn a_segment_that_is_missing_at_a_start_is_found_when_it_is_back_on_any_di
 async fn a_segment_that_a_rebuild_has_missed_is_read_when_it_is_back() {
     for (is_own, restarts, is_copied_slowly) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
         let shelf = Shelf::new();
-        let config = if is_own { shelf.config("20MB", &[]) } else { shelf.config("0", &["20MB"]) };
+        let config = if is_own { shelf.config("20MB", &["0"]) } else { shelf.config("0", &["20MB"]) };
         let (folder, store) = stopped(filled(config.clone(), 6).await).await;
         let mut all = segments(&if is_own { folder.path().to_owned() } else { shelf.disk(0) });
         all.sort();

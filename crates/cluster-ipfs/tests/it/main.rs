@@ -27,9 +27,12 @@ async fn connector(kubo: &FakeKubo) -> (Arc<IpfsHttp>, TaskScope) {
 
 /// The same. The requests to the daemon are counted in `metrics`.
 async fn counted_connector(kubo: &FakeKubo, metrics: Arc<Metrics>) -> (Arc<IpfsHttp>, TaskScope) {
-    let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics };
+    started(kubo, Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics }).await
+}
+
+async fn started(kubo: &FakeKubo, parts: Parts) -> (Arc<IpfsHttp>, TaskScope) {
+    let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
     let connector = Arc::new(IpfsHttp::new(config, parts).expect("an address"));
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     Arc::clone(&connector).start(&tasks).await.expect("started");
