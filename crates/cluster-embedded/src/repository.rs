@@ -67,7 +67,9 @@ impl Repository {
             )));
         }
         marker::forget_folder(&store).map_err(|error| failed(error.to_string()))?;
-        Self::open_with(config, folder, store, Accept::AnyBlocks)
+        let rebuilt = Self::open_with(config, folder, store, Accept::AnyBlocks)?;
+        rebuilt.store.begin_generations().map_err(|error| failed(error.to_string()))?;
+        Ok(rebuilt)
     }
 
     /// The size of all segments in bytes.

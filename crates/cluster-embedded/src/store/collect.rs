@@ -65,14 +65,16 @@ impl Blockstore {
         let _one_at_a_time = self.collecting.lock();
         let _lease = self.lease_all();
         self.complete_index()?;
-        let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
+        let (mut collected, live, live_bytes) =
+            self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let before = self.bytes();
         let with_garbage = self.with_garbage(&live_bytes);
+        let growing = self.growing.lock().clone();
         let if_worth = |number, size: u64| {
-            let live = live_bytes.get(&number).copied().unwrap_or(0);
-            (size.saturating_sub(live) > size / GARBAGE_PART).then_some(live)
+            let kept = live_bytes.get(&number).copied().unwrap_or(0);
+            (size.saturating_sub(kept) > size / GARBAGE_PART && !growing.contains(&number)).then_some(kept)
         };
-        if let Err(error) = self.compact(if_worth, &mut collected.failures) {
+        if let Err(error) = self.compact(if_worth, &live, &mut collected.failures) {
             collected.failures.push(format!("cannot reclaim all space: {error}"));
         }
         if let Err(error) = self.exclude_from_recovery(&with_garbage) {
@@ -91,9 +93,18 @@ impl Blockstore {
     pub fn remove(
         &self,
         cids: &[Cid],
-        mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
+        roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Vec<Cid>, BlockError> {
         let _one_at_a_time = self.collecting.lock();
+        Ok(self.remove_named(cids, roots)?.0)
+    }
+
+    /// Also returns the blocks that must stay. The caller must hold `collecting`.
+    fn remove_named(
+        &self,
+        cids: &[Cid],
+        mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
+    ) -> Result<(Vec<Cid>, HashSet<u128>), BlockError> {
         let _lease = self.lease_all();
         let sweep = |live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>| {
             let keys: BTreeMap<Vec<u8>, Key> = cids.iter().map(|cid| (cid.hash().to_bytes(), *cid.hash())).collect();
@@ -101,9 +112,9 @@ impl Blockstore {
             self.sweep_rows(rows.collect::<Result<_, _>>()?, live, swept)?;
             Ok(BTreeSet::from_iter(swept.iter().map(|(_, at)| at.segment)))
         };
-        let (collected, segments) = self.remove_garbage(&mut roots, sweep)?;
+        let (collected, live, segments) = self.remove_garbage(&mut roots, sweep)?;
         self.exclude_from_recovery(&segments)?;
-        Ok(collected.removed)
+        Ok((collected.removed, live))
     }
 
     /// As [`remove`](Self::remove), and rewrites each segment that has bytes without a row. Any of these can be from the
@@ -113,18 +124,15 @@ impl Blockstore {
         cids: &[Cid],
         roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Vec<Cid>, BlockError> {
-        {
-            let _one_at_a_time = self.collecting.lock();
-            self.complete_index()?;
-        }
-        let removed = self.remove(cids, roots)?;
         let _one_at_a_time = self.collecting.lock();
+        self.complete_index()?;
+        let (removed, live) = self.remove_named(cids, roots)?;
         let mut failures = Vec::new();
         let live_bytes = self.bytes_by_segment(Ok)?;
         let with_garbage = self.with_garbage(&live_bytes);
         let if_any_garbage =
             |number, _| with_garbage.contains(&number).then(|| live_bytes.get(&number).copied().unwrap_or(0));
-        let compacted = self.compact(if_any_garbage, &mut failures);
+        let compacted = self.compact(if_any_garbage, &live, &mut failures);
         self.advance_generations();
         match compacted.err().map(|error| error.to_string()).or(failures.pop()) {
             Some(error) => Err(BlockError::Busy(format!(
@@ -169,13 +177,13 @@ impl Blockstore {
         self.advance_checkpoint(last + 1)
     }
 
-    /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of
-    /// `sweep`.
+    /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, those that must
+    /// stay, and the result of `sweep`.
     fn remove_garbage<T>(
         &self,
         roots: &mut impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
         sweep: impl FnOnce(&HashSet<u128>, &mut Vec<(Key, Location)>) -> Result<T, BlockError>,
-    ) -> Result<(Collected, T), BlockError> {
+    ) -> Result<(Collected, HashSet<u128>, T), BlockError> {
         self.check_no_disk_is_lost()?;
         self.sync()?;
         let (live, incomplete, damaged) = Default::default();
@@ -197,7 +205,7 @@ impl Blockstore {
         let Kept { live, swept, damaged, .. } = kept;
         let removed = swept.into_iter().filter(|(key, _)| !live.contains(&short(key)));
         let removed = removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect();
-        Ok((Collected { removed, damaged: damaged.into_iter().collect(), ..Collected::default() }, result))
+        Ok((Collected { removed, damaged: damaged.into_iter().collect(), ..Collected::default() }, live, result))
     }
 
     /// The blocks of a lost disk can link to any other block, also if the index does not know them. A disk can be lost at any
@@ -259,7 +267,12 @@ impl Blockstore {
 
     /// Rewrites the segments for whose number and size `to_copy` returns bytes. It begins with those that have the least to copy, because the
     /// space that they free is needed for the next ones.
-    fn compact(&self, to_copy: impl Fn(u32, u64) -> Option<u64>, failures: &mut Vec<String>) -> Result<(), BlockError> {
+    fn compact(
+        &self,
+        to_copy: impl Fn(u32, u64) -> Option<u64>,
+        live: &HashSet<u128>,
+        failures: &mut Vec<String>,
+    ) -> Result<(), BlockError> {
         let mut worth: Vec<(u64, u32)> = {
             let mut log = lock(&self.log);
             let worth = Vec::from_iter(
@@ -277,16 +290,16 @@ impl Blockstore {
         // The removal of rows must be durable before the blocks are removed.
         self.sync()?;
         self.index.sync()?;
-        for (live, number) in worth {
+        for (kept, number) in worth {
             // An incomplete copy would take space without freeing any.
-            if live > 0 && self.free_for_copies(live + ROOM_SPARE)? < live + ROOM_SPARE {
-                let needed = live + ROOM_SPARE;
+            let needed = kept + ROOM_SPARE;
+            if kept > 0 && self.free_for_copies(needed)? < needed {
                 let text =
                     format!("the device is too full to rewrite a segment: {needed} bytes of free space are needed");
                 return Err(BlockError::Full(text));
             }
             // An unreadable segment must not prevent reclaiming the space of the others.
-            failures.extend(self.rewrite(number).unwrap_or_else(|error| Some(error.to_string())));
+            failures.extend(self.rewrite(number, live).unwrap_or_else(|error| Some(error.to_string())));
         }
         Ok(())
     }
@@ -299,7 +312,7 @@ impl Blockstore {
 
     /// Copies the blocks of a segment that are still needed, and removes the segment. If some of these blocks are
     /// damaged, they count as missing from now on, and a text that says so is returned.
-    fn rewrite(&self, number: u32) -> Result<Option<String>, BlockError> {
+    fn rewrite(&self, number: u32, live: &HashSet<u128>) -> Result<Option<String>, BlockError> {
         let _does_not_move = lock(&self.moving);
         let path = self.disks.path(number);
         let refused = |e| BlockError::io(&path, &e);
@@ -310,7 +323,7 @@ impl Blockstore {
         let mut copy = Copy::default();
         while let Some(record) = scan.next_good().map_err(refused)? {
             let offset = scan.offset() - record.bytes.len() as u64;
-            if self.is_needed(&record, number, offset)? {
+            if self.is_needed(&record, number, offset, live)? {
                 copy.take(self, record)?;
             }
         }
@@ -330,9 +343,12 @@ impl Blockstore {
     }
 
     /// Whether a record is the one that the index names, or can replace that one because it is damaged. A failed write
-    /// of the index leaves such a second record.
-    fn is_needed(&self, record: &Record, number: u32, offset: u64) -> Result<bool, BlockError> {
-        let Some(row) = self.row(&record.key)? else { return Ok(false) };
+    /// of the index leaves such a second record. One of a missing block that must stay is needed too: somebody can have
+    /// replaced the file by another one of its length.
+    fn is_needed(&self, record: &Record, number: u32, offset: u64, live: &HashSet<u128>) -> Result<bool, BlockError> {
+        let Some(row) = self.row(&record.key)? else {
+            return Ok(live.contains(&short(&record.key)) && record.matches_hash());
+        };
         if (row.segment, u64::from(row.offset)) == (number, offset) {
             return Ok(!row.is_damaged() || record.matches_hash());
         }
@@ -442,6 +458,8 @@ impl Kept<'_> {
             Root::Wanted(cid, depth) | Root::Spared(cid, depth) => {
                 if self.present(&cid)?.is_some() || self.store.row(cid.hash())?.is_some() {
                     self.follow(root, cid, depth)?;
+                } else {
+                    self.live.insert(short(cid.hash()));
                 }
             }
         }

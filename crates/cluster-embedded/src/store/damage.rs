@@ -200,7 +200,8 @@ impl Blockstore {
         self.note_losses()?;
         // A collection that is running has looked already.
         let Some(_no_collection) = self.collecting.try_lock() else { return Ok(()) };
-        self.index_returned()
+        self.index_returned()?;
+        if lock(&self.suspects).is_empty() { Ok(()) } else { self.note_losses() }
     }
 
     /// The part of that which finds what is missing.

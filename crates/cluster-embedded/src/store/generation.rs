@@ -9,6 +9,7 @@
 
 use super::disks::{Disk, Disks};
 use super::index::{COMING, Index};
+use super::open::sizes;
 use super::{BlockError, Blockstore, lock};
 use cluster_component::file::{self, PRIVATE};
 use std::collections::BTreeSet;
@@ -89,17 +90,27 @@ pub(super) fn doubt_if_unseen(
 ) -> Result<(), BlockError> {
     let Some(found) = disk.generation.lock().clone() else { return Ok(()) };
     if index.generation(&found.id)? == 0 || found.is_ahead(index)? {
-        index.set_lengths(segments.map(|number| (number, 0)))?;
+        doubt(index, segments)?;
         index.set_generation(&found.id, found.number)?;
     }
     Ok(())
 }
 
+fn doubt(index: &Index, segments: impl Iterator<Item = u32>) -> Result<(), BlockError> {
+    let unknown = Vec::from_iter(segments.map(|number| (number, 0)));
+    if !unknown.is_empty() {
+        index.set_untraced(true)?;
+    }
+    Ok(index.set_lengths(unknown)?)
+}
+
 /// Gives up the disks that are in an older state. Call this before their segments are read.
 pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
-    if disks.node_folder.is_some() {
-        // An older state of the own folder is repaired like damage.
-        is_older(disks, &disks.all[0], index)?;
+    // An older state of the own folder is repaired like damage.
+    let own = &disks.all[0];
+    if disks.node_folder.is_some() && is_older(disks, own, index)? {
+        let segments = sizes(&own.calls, &own.segments).map_err(|error| BlockError::io(&own.segments, &error))?;
+        doubt(index, segments.into_keys())?;
     }
     let mut ids = BTreeSet::from_iter(disks.all[0].generation.lock().as_ref().map(|own| own.id.clone()));
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
@@ -118,6 +129,20 @@ pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
 }
 
 impl Blockstore {
+    /// Gives the disks new IDs, and makes all states with the former ones count as older. Call this after a rebuild: the state that
+    /// it has not seen can have a number that this one reaches later.
+    pub(crate) fn begin_generations(&self) -> Result<(), BlockError> {
+        for disk in &self.disks.all {
+            let Some(former) = disk.generation.lock().take() else { continue };
+            match self.advance_generation(disk) {
+                Ok(()) => self.index.set_generation(&former.id, u64::MAX)?,
+                // It is read-only, and keeps its state.
+                Err(_) => *disk.generation.lock() = Some(former),
+            }
+        }
+        Ok(self.index.sync()?)
+    }
+
     /// Gives a new generation to each disk whose segments have changed. One that cannot be written keeps its own.
     pub(super) fn advance_generations(&self) {
         let mut counted = lock(&self.held_in_generation);

@@ -50,7 +50,7 @@ use lease::Leases;
 use log::{Entry, Log, Unsynced, bytes_of};
 use parking_lot::{Mutex, RwLock};
 use segment::{Key, LEAF, Location};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -91,6 +91,8 @@ pub struct Blockstore {
     /// Segments whose blocks from an offset on must be checked. Held while the files are compared with the index, and
     /// while a segment is removed, so that it is not taken for lost.
     suspects: Mutex<BTreeMap<u32, u64>>,
+    /// The segments that have appeared since the start, and end within a record. Somebody can still be copying them.
+    growing: Mutex<BTreeSet<u32>>,
     /// For each block that somebody waits for: a sender that is dropped when the block is stored.
     awaited: Mutex<HashMap<Key, watch::Sender<()>>>,
 }

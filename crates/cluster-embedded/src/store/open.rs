@@ -100,6 +100,7 @@ impl Blockstore {
             damages: AtomicU64::new(0),
             noticed: Notify::new(),
             suspects: Mutex::new(suspects),
+            growing: Mutex::default(),
             awaited: Mutex::default(),
             copied_to: Mutex::default(),
         })

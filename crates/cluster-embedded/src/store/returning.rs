@@ -135,8 +135,13 @@ impl Blockstore {
         }
         lock(&self.log).add_segment(number, at, size);
         self.files.close(number);
+        let is_new = self.growing.lock().remove(&number) || !is_listed;
         if indexed != size {
-            let missing = self.missing_rows(disk, number)?;
+            let scanned = self.missing_rows(disk, number);
+            if is_new && !scanned.as_ref().is_ok_and(|(_, end)| *end == size) {
+                self.growing.lock().insert(number);
+            }
+            let (missing, _) = scanned?;
             if !missing.is_empty() {
                 // In place, because somebody can still be copying the file.
                 overwrite(disk, &path).map_err(failed)?;
@@ -149,8 +154,8 @@ impl Blockstore {
         Ok(self.index.set_lengths([(number, size)])?)
     }
 
-    /// The good records of a segment whose blocks cannot be read by their rows.
-    fn missing_rows(&self, disk: &Disk, number: u32) -> Result<Vec<(Key, Location)>, BlockError> {
+    /// The good records of a segment whose blocks cannot be read by their rows, and the end of the last record.
+    fn missing_rows(&self, disk: &Disk, number: u32) -> Result<(Vec<(Key, Location)>, u64), BlockError> {
         let path = path(&disk.segments, number);
         let failed = |error| BlockError::io(&path, &error);
         let mut scan = Scan::open(&disk.calls, &path).map_err(failed)?;
@@ -165,6 +170,6 @@ impl Blockstore {
                 missing.push((record.key, location));
             }
         }
-        Ok(missing)
+        Ok((missing, scan.offset()))
     }
 }

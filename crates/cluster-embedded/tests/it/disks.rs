@@ -479,7 +479,8 @@ async fn a_segment_that_a_rebuild_has_missed_is_read_when_it_is_back() {
         assert_eq!(missing(&made, 6).await, [2, 3]);
 
         let mut file = fs::File::create(&all[1]).expect("created");
-        for part in bytes.chunks(if is_copied_slowly { BLOCK_BYTES + 1_000 } else { bytes.len() }) {
+        let part_bytes = if restarts { BLOCK_BYTES + 1_000 } else { BLOCK_BYTES * 3 / 4 };
+        for part in bytes.chunks(if is_copied_slowly { part_bytes } else { bytes.len() }) {
             file.write_all(part).expect("written");
             if restarts {
                 made = restarted(made, config.clone()).await;
@@ -489,6 +490,50 @@ async fn a_segment_that_a_rebuild_has_missed_is_read_when_it_is_back() {
 
         assert_eq!(missing(&made, 6).await, [0; 0], "{is_own} {restarts} {is_copied_slowly}");
     }
+}
+
+#[tokio::test]
+async fn a_collection_finds_pinned_blocks_in_a_file_that_has_replaced_a_damaged_one() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let (folder, store) = stopped(filled(config.clone(), 6).await).await;
+    let first = segments(&shelf.disk(0)).into_iter().min().expect("a segment");
+    let good = fs::read(&first).expect("read");
+    let mut damaged = good.clone();
+    damaged[100..1_000].fill(0);
+    fs::write(&first, damaged).expect("written");
+    drop(Repository::rebuild(&config, folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+    let (folder, store) = stopped(reopen_with(config.clone(), folder, store)).await;
+    fs::write(&first, good).expect("written");
+    let made = reopen_with(config, folder, store);
+    assert_eq!(missing(&made, 6).await, [0]);
+
+    made.node.repo_gc().await.expect("collected");
+
+    assert_eq!(missing(&made, 6).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_disk_is_not_used_if_a_rebuild_has_accepted_another_state_of_it() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let (folder, store) = stopped(filled(config.clone(), 2).await).await;
+    let older = shelf.disk(0).with_extension("older");
+    assert!(Command::new("cp").arg("-a").args([&shelf.disk(0), &older]).status().expect("cp runs").success());
+    let made = reopen_with(config.clone(), folder, store);
+    fill(&made, 2..6).await;
+    let (folder, store) = stopped(made).await;
+    let right = shelf.unmount(0);
+    shelf.mount(0, &older);
+    drop(Repository::rebuild(&config, folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+    let made = reopen_with(config.clone(), folder, store);
+    let (folder, store) = stopped(made).await;
+    fs::remove_dir_all(shelf.disk(0)).expect("removed");
+    shelf.mount(0, &right);
+
+    let made = reopen_with(config, folder, store);
+
+    assert!(warnings(&made).await.contains("older state") && made.node.repo_gc().await.is_err());
 }
 
 #[tokio::test]
