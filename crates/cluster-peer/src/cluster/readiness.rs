@@ -274,7 +274,10 @@ impl MainCluster {
                     true => Witness::Level,
                 }
             }
-            Some(Err(error)) if error.is_unknown_call() && has_heard => Witness::Level,
+            // The reference does not announce a part of the history that it is still reading.
+            Some(Err(error)) if error.is_unknown_call() && has_heard => {
+                self.witness_by_sample(peer).await.filter(|it| *it == Witness::Ahead).unwrap_or(Witness::Level)
+            }
             Some(Err(error)) if error.is_unknown_call() => {
                 self.witness_by_sample(peer).await.unwrap_or(Witness::Unknown)
             }
