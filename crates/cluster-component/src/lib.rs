@@ -15,7 +15,6 @@ pub mod burst;
 pub mod component;
 pub mod config;
 pub mod content;
-pub mod delivered;
 pub mod errors;
 pub mod file;
 pub mod ipfs_node;

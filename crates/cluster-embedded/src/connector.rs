@@ -1,6 +1,7 @@
 //! The component `embedded`: the IPFS connector that uses the node in this process.
 
 use crate::config::EmbeddedConfig;
+use crate::delivered::Delivered;
 use crate::deny::{Denylists, shared};
 use crate::disks::{Accept, open_blocks};
 use crate::grace::Grace;
@@ -25,7 +26,6 @@ use cluster_component::component::{
 };
 use cluster_component::config::Settings;
 use cluster_component::content::{Content, rooted};
-use cluster_component::delivered::Delivered;
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
@@ -110,7 +110,7 @@ pub struct Wanted {
 pub struct Embedded {
     pub(crate) node: Arc<Node>,
     id: PeerId,
-    delivered: Delivered<crate::store::Lease>,
+    delivered: Delivered,
     /// The number of pins that were removed since the start.
     unpins: AtomicU64,
     metrics: Arc<Metrics>,
@@ -447,7 +447,7 @@ impl IpfsConnector for Embedded {
         // Callers in this process have a lease of their own.
         if let Some(blocks) = written.from_peer {
             let lease = self.node.store.narrow(lease, blocks);
-            self.delivered.keep(Cid(written.last), lease, self.node.clock.now().mono);
+            self.delivered.keep(written.last, lease, self.node.clock.now().mono);
         }
         Ok(())
     }

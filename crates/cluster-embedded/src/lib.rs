@@ -19,6 +19,7 @@ mod commands;
 pub mod config;
 pub mod connector;
 mod content;
+mod delivered;
 mod deny;
 mod disks;
 mod fetch;

@@ -164,6 +164,15 @@ pub trait Copies: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Learns the first and the last block of a stream from another peer, before the daemon has confirmed it. The root of an add is
+    /// the last, and that of a CAR file usually the first. By default it does nothing.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn note_sent(&self, _roots: &[Cid]) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// Whether this peer has had its pinset since before this time. By default that is not known.
     async fn has_kept_pinset(&self, _before: Timestamp) -> Result<bool, ClusterError> {
         Ok(false)

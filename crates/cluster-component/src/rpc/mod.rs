@@ -11,6 +11,7 @@ mod codec;
 mod error;
 mod method;
 mod remote;
+mod sent;
 mod server;
 mod stored;
 mod table;

@@ -57,9 +57,9 @@ impl IpfsHttp {
         self.daemon.call(&format!("files/cp?arg=/ipfs/{directory}&arg={PATH}"), self.timeout()).await.map(drop)
     }
 
-    /// Stores blocks. Those of another peer are protected until their pin is here, by their root: that is the last block of an add, and
-    /// often the first of a CAR file.
-    pub(super) async fn put_and_keep(&self, blocks: Blocks) -> Result<(), ConnectorError> {
+    /// Stores blocks. Later collections get those of another peer as roots, but one that began before their end can have removed some. The
+    /// reference does not look for that.
+    pub(super) async fn put_despite_collections(&self, blocks: Blocks) -> Result<(), ConnectorError> {
         let began_at = self.clock.now().mono;
         let ends = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&ends);
@@ -70,8 +70,6 @@ impl IpfsHttp {
         };
         self.put_blocks(blocks.inspect_ok(note).boxed()).await?;
         let Some(ends) = *ends.lock() else { return Ok(()) };
-        self.delivered.keep(ends[1], ends, self.clock.now().mono);
-        // A collection that began before this can have removed blocks.
         if *self.collecting.read().await >= Some(began_at) {
             for root in ends {
                 self.check_stored(&Pin::new(root, PinOptions::default())).await?;

@@ -32,7 +32,6 @@ use cluster_component::burst::Burst;
 use cluster_component::component::{
     Blocks, CheckPass, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, Verified,
 };
-use cluster_component::delivered::Delivered;
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::pins_lost;
@@ -45,7 +44,7 @@ use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
 };
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream::BoxStream;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::fmt;
@@ -109,8 +108,6 @@ pub struct IpfsHttp {
     /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were
     /// listed may have become one of them. The value is the time at which the last one ended.
     collecting: RwLock<Option<Duration>>,
-    /// The first and the last block of each upload of another peer.
-    delivered: Delivered<[Cid; 2]>,
     turns: turns::Turns,
     triggers: AtomicU64,
     /// The networks in which the daemon may connect to the origins of a pin.
@@ -194,7 +191,6 @@ impl IpfsHttp {
             findings: Sender::new(0),
             scanning: Mutex::default(),
             collecting: RwLock::default(),
-            delivered: Delivered::default(),
             turns: turns::Turns::default(),
             triggers: AtomicU64::new(0),
             origins,
@@ -264,8 +260,6 @@ impl IpfsHttp {
 #[async_trait]
 impl Component for IpfsHttp {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        let this = Arc::clone(&self);
-        tasks.spawn_until_stopped("ipfshttp-uploads", async move { this.delivered.watch(&*this.clock).await });
         tasks.spawn_until_stopped("ipfshttp-watch", self.run());
         Ok(())
     }
@@ -297,10 +291,7 @@ impl IpfsConnector for IpfsHttp {
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let pinned = self.pin_cid(pin, progress).await;
         match &pinned {
-            Ok(()) => {
-                self.probe.note_pinned(pin);
-                self.delivered.release(&pin.cid);
-            }
+            Ok(()) => self.probe.note_pinned(pin),
             Err(error) => Box::pin(self.clear_way(pin, error)).await?,
         }
         pinned
@@ -308,7 +299,7 @@ impl IpfsConnector for IpfsHttp {
 
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError> {
         let _no_collection = self.collecting.read().await;
-        self.unpin_cid(cid).await.inspect(|()| self.delivered.release(cid))
+        self.unpin_cid(cid).await
     }
 
     async fn pin_ls_cid(&self, pin: &Pin) -> Result<IpfsPinStatus, ConnectorError> {
@@ -360,12 +351,9 @@ impl IpfsConnector for IpfsHttp {
             if self.gc_roots.is_some() {
                 self.check_links_of_pins().await?;
             }
-            self.delivered.settle(&*self.clock).await;
             let mut ended_at = self.collecting.write().await;
             if let Some(gc_roots) = &self.gc_roots {
-                // First: by the time that an upload is released, its pin is here.
-                let uploads = stream::iter([Ok(self.delivered.leases().concat())]);
-                self.protect(uploads.chain(gc_roots.roots_without(gc_roots.give_up().await?)).boxed()).await?;
+                self.protect(gc_roots.roots_without(gc_roots.give_up().await?)).await?;
             }
             // After a timeout, nobody knows when it ends.
             *ended_at = Some(Duration::MAX);
@@ -401,7 +389,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError> {
-        let stored = self.put_and_keep(blocks).await;
+        let stored = self.put_despite_collections(blocks).await;
         self.count_trigger();
         stored
     }
@@ -421,7 +409,7 @@ impl IpfsConnector for IpfsHttp {
     /// Kubo collects garbage without asking the cluster. A pin holds that off, and succeeds only if every block is
     /// there.
     async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
-        self.pin_cid(pin, None).await.inspect(|()| self.delivered.release(&pin.cid))
+        self.pin_cid(pin, None).await
     }
 
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {

@@ -1,11 +1,11 @@
 //! Runs the contract suite for connectors, with a fake Kubo.
 
-use crate::started;
+use crate::connector;
 use cluster_component::component::IpfsConnector;
 use cluster_component::rpc::Rpc;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
 use cluster_testkit::kubo::FakeKubo;
-use cluster_testkit::{ManualClock, TokioClock, contract};
+use cluster_testkit::{ManualClock, contract};
 use cluster_types::PeerId;
 use std::sync::Arc;
 use tokio::io::copy_bidirectional;
@@ -15,10 +15,7 @@ use tokio::net::{TcpStream, UnixListener};
 async fn ipfshttp_meets_the_connector_contract() {
     contract::connector::run(|| async {
         let kubo = FakeKubo::start();
-        // A collection waits for the leases of uploads, so time must pass.
-        let clock = Arc::new(TokioClock::default());
-        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
-        let (connector, tasks) = started(&kubo, parts).await;
+        let (connector, tasks) = connector(&kubo).await;
         (connector as Arc<dyn IpfsConnector>, (kubo, tasks))
     })
     .await;

@@ -7,7 +7,6 @@ mod origins;
 mod pins;
 mod recorded;
 mod shards;
-mod uploads;
 mod verify;
 
 use cluster_component::component::{Component, IpfsConnector};
@@ -27,12 +26,9 @@ async fn connector(kubo: &FakeKubo) -> (Arc<IpfsHttp>, TaskScope) {
 
 /// The same. The requests to the daemon are counted in `metrics`.
 async fn counted_connector(kubo: &FakeKubo, metrics: Arc<Metrics>) -> (Arc<IpfsHttp>, TaskScope) {
-    let clock = Arc::new(ManualClock::default());
-    started(kubo, Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics }).await
-}
-
-async fn started(kubo: &FakeKubo, parts: Parts) -> (Arc<IpfsHttp>, TaskScope) {
     let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+    let clock = Arc::new(ManualClock::default());
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics };
     let connector = Arc::new(IpfsHttp::new(config, parts).expect("an address"));
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     Arc::clone(&connector).start(&tasks).await.expect("started");

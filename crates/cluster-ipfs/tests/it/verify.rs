@@ -377,3 +377,17 @@ async fn a_root_that_is_stored_again_after_a_collection_does_not_stand_for_its_c
     let (restarted, _tasks) = crate::connector(&kubo).await;
     assert_eq!(restarted.outlives_collection(&pin).await, Ok(false));
 }
+
+#[tokio::test]
+async fn all_content_of_another_peer_is_looked_up_if_a_collection_has_ended_during_its_stream() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let root = dag::shard::node(&[*numbered(1, 10)[0].cid]);
+    let send = || connector.block_put(stream::iter([Ok(Block::claimed(Cid(root.cid), root.data.clone()))]).boxed());
+    assert_eq!(send().await, Ok(()));
+
+    // The clock does not move, so both are at the same time.
+    connector.repo_gc().await.expect("collected");
+
+    assert!(matches!(send().await, Err(ConnectorError::NotFound(_))));
+}

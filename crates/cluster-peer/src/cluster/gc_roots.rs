@@ -40,7 +40,7 @@ impl MainCluster {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
             });
-            let uploads = self.awaited_uploads();
+            let uploads = stream::iter([self.sent_roots()]).chain(self.awaited_uploads());
             let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
             let this = Arc::clone(&self);

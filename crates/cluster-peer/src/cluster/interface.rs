@@ -322,6 +322,10 @@ impl Copies for MainCluster {
         Ok(())
     }
 
+    fn note_sent(&self, roots: &[Cid]) -> Result<(), ClusterError> {
+        self.keep_sent(roots)
+    }
+
     async fn has_kept_pinset(&self, before: Timestamp) -> Result<bool, ClusterError> {
         self.has_kept(before)
     }

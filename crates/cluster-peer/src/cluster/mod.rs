@@ -46,6 +46,7 @@ mod requests;
 mod restore;
 mod scattered;
 mod search;
+mod sent_blocks;
 mod settings;
 mod sharded;
 mod sizes;

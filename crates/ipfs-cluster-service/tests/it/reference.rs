@@ -248,6 +248,32 @@ fn proc_an_add_to_a_peer_of_the_reference_succeeds_only_if_that_pins_it() {
 }
 
 #[test]
+fn proc_the_blocks_that_a_peer_of_the_reference_has_sent_wait_for_their_pin() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [place, _]) = mixed_places(theirs());
+    first.configure(&[], |file| {
+        file["consensus"]["crdt"]["batching"] = serde_json::json!({ "max_batch_size": 100, "max_batch_age": "4m" });
+    });
+    let reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let mut peer = place.start();
+    can_choose(&reference, 2);
+    until(&peer, &["--enc", "json", "state"], |state| state.contains(&first.id));
+    let file = first.path().join("upload");
+    std::fs::write(&file, "its pin waits in a batch").expect("written");
+    let added =
+        reference.ctl(&["add", "-Q", "--replication", "1", "--allocations", &place.id, &file.display().to_string()]);
+    assert_eq!(added.code, 0, "{added:?}");
+    assert!(peer.stop().success());
+
+    let peer = place.start();
+    until(&peer, &["ipfs", "gc", "--local"], |said| said.contains("CIDs") && !said.contains("ERROR"));
+
+    assert!(place.kubo.world().blocks.values().any(|block| block.windows(5).any(|word| word == b"waits")));
+}
+
+#[test]
 fn proc_a_name_is_not_followed_at_a_peer_of_the_reference() {
     let Some(programs) = programs() else { return };
     let theirs = || program(&programs, "ipfs-cluster-service");

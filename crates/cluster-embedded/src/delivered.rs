@@ -1,9 +1,10 @@
-//! Protects blocks that another peer has sent to a connector, until the pin that they were sent for is done. Peers that
+//! Protects blocks that another peer has sent to this node, until the pin that they were sent for is done. Peers that
 //! add content here send all blocks first, and then pin the root. A garbage collection in between must not remove the
-//! blocks: the reference would not notice that.
+//! blocks.
 
-use crate::ports::{Clock, sleep};
-use cluster_types::Cid;
+use crate::store::Lease;
+use cid::Cid;
+use cluster_component::ports::{Clock, sleep};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,48 +22,42 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// How many uploads are protected at the same time. A lease takes some 200 bytes, and 8 for each block.
 const UPLOADS_MAX: usize = 65_536;
 
-/// The leases of finished uploads. A lease is whatever makes the collection of a connector keep their blocks.
-#[derive(Debug)]
-pub struct Delivered<L>(Mutex<Leases<L>>);
+/// The leases of finished uploads.
+#[derive(Debug, Default)]
+pub(crate) struct Delivered(Mutex<Leases>);
 
-#[derive(Debug)]
-struct Leases<L> {
+#[derive(Debug, Default)]
+struct Leases {
     /// By the last block of each upload, which is the root, and its number.
-    open: BTreeMap<(Cid, u64), Upload<L>>,
+    open: BTreeMap<(Cid, u64), Upload>,
     uploads: u64,
 }
 
 #[derive(Debug)]
-struct Upload<L> {
+struct Upload {
     ended: Duration,
     is_released: bool,
-    lease: L,
+    _lease: Lease,
 }
 
-impl<L> Upload<L> {
+impl Upload {
     fn kept_until(&self) -> Duration {
         self.ended + if self.is_released { KEPT_MIN } else { KEPT }
     }
 }
 
-impl<L> Default for Delivered<L> {
-    fn default() -> Self {
-        Self(Mutex::new(Leases { open: BTreeMap::new(), uploads: 0 }))
-    }
-}
-
-impl<L> Delivered<L> {
+impl Delivered {
     /// Keeps the lease of an upload that has just ended.
-    pub fn keep(&self, root: Cid, lease: L, now: Duration) {
+    pub(crate) fn keep(&self, root: Cid, lease: Lease, now: Duration) {
         let Leases { open, uploads } = &mut *self.0.lock();
         *uploads += 1;
         if open.len() < UPLOADS_MAX {
-            open.insert((root, *uploads), Upload { ended: now, is_released: false, lease });
+            open.insert((root, *uploads), Upload { ended: now, is_released: false, _lease: lease });
         }
     }
 
     /// Ends the oldest lease of a root that is pinned now, or unpinned.
-    pub fn release(&self, root: &Cid) {
+    pub(crate) fn release(&self, root: &Cid) {
         let open = &mut self.0.lock().open;
         let mut uploads = open.range_mut((*root, 0)..=(*root, u64::MAX)).map(|(_, upload)| upload);
         if let Some(oldest) = uploads.find(|upload| !upload.is_released) {
@@ -70,16 +65,8 @@ impl<L> Delivered<L> {
         }
     }
 
-    /// The leases that have not been dropped.
-    pub fn leases(&self) -> Vec<L>
-    where
-        L: Clone,
-    {
-        self.0.lock().open.values().map(|upload| upload.lease.clone()).collect()
-    }
-
     /// Returns when the leases that have been released protect nothing any more.
-    pub async fn settle(&self, clock: &dyn Clock) {
+    pub(crate) async fn settle(&self, clock: &dyn Clock) {
         let last = self.0.lock().open.values().filter(|upload| upload.is_released).map(Upload::kept_until).max();
         if let Some(rest) = last.and_then(|last| last.checked_sub(clock.now().mono)) {
             sleep(clock, rest).await;
@@ -92,7 +79,7 @@ impl<L> Delivered<L> {
     }
 
     /// Drops leases when their time is over, for as long as it is polled.
-    pub async fn watch(&self, clock: &dyn Clock) {
+    pub(crate) async fn watch(&self, clock: &dyn Clock) {
         loop {
             sleep(clock, LOOK_EVERY).await;
             self.drop_old(clock.now().mono);
@@ -103,24 +90,37 @@ impl<L> Delivered<L> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::{Blockstore, Limits};
+    use cluster_datastore::MemoryStore;
+    use std::sync::Arc;
 
     #[test]
-    fn uploads_are_protected_until_pinned_or_expired() {
+    fn uploaded_blocks_are_protected_until_pinned_or_expired() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = Blockstore::open(folder.path(), Arc::new(MemoryStore::new()), Limits::NONE).expect("opened");
         let (delivered, at) = (Delivered::default(), Duration::from_secs);
-        let [first, second] = ["bafkqaaa", "bafkqabtnn53gs3th"].map(|text| text.parse::<Cid>().expect("a CID"));
-        let kept_at = |now| {
-            delivered.drop_old(at(now));
-            delivered.leases()
+        let send = |byte: u8, now| {
+            let (data, lease) = (vec![byte; 1_000], store.lease());
+            let cid = dag::hash::Naming::default().cid(dag::RAW, &data);
+            store.put(&[(cid, data.into())]).expect("put");
+            delivered.keep(cid, lease, now);
+            cid
         };
+        let removed = || store.collect(|_| Ok(())).expect("collected").removed;
 
-        delivered.keep(first, 1, at(100));
-        delivered.keep(second, 2, at(200));
-        assert_eq!([kept_at(399), kept_at(400)], [vec![1, 2], vec![2]]);
-        delivered.keep(second, 3, at(410));
+        let (first, second) = (send(1, at(100)), send(2, at(200)));
+        delivered.drop_old(at(399));
+        assert_eq!(removed(), []);
+        delivered.drop_old(at(400));
+        assert_eq!(removed(), [first]);
+        send(2, at(410));
         delivered.release(&second);
-        assert_eq!(kept_at(411), [3], "that was the pin of the first upload");
+        delivered.drop_old(at(411));
+        assert_eq!(removed(), [], "that was the pin of the first upload");
         delivered.release(&second);
-        assert_eq!(kept_at(412), [3], "that can have been the same pin again");
-        assert_eq!(kept_at(413), [0; 0]);
+        delivered.drop_old(at(412));
+        assert_eq!(removed(), [], "that can have been the same pin again");
+        delivered.drop_old(at(413));
+        assert_eq!(removed(), [second]);
     }
 }
