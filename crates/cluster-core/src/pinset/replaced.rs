@@ -6,7 +6,7 @@
 //! ```
 
 use cluster_types::account::Records;
-use cluster_types::{Cid, Edit, Pin, Timestamp};
+use cluster_types::{Cid, Edit, Pin, PinType, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The beginning of the keys.
@@ -60,9 +60,13 @@ impl Replacements {
         self.0.keys().copied()
     }
 
-    /// The versions that a pin replaces, also through earlier replacements.
+    /// The versions that a pin replaces, also through earlier replacements. Sharded content comes only from whole uploads, so a record
+    /// for its root is that of a refused update, or of an earlier pin.
     #[must_use]
     pub fn before(&self, pin: &Pin) -> BTreeSet<Cid> {
+        if pin.kind == PinType::Meta {
+            return BTreeSet::new();
+        }
         self.reached_from(self.replaced_by(pin.cid).chain(pin.options.pin_update).collect())
     }
 
@@ -84,7 +88,8 @@ impl Replacements {
         let is_recent = |secs: &i64| now.unix_secs().saturating_sub(*secs) < AGE_MIN_SECS;
         let recent = self.0.iter().filter(|(_, old)| old.values().any(is_recent));
         let mut needed: BTreeSet<Cid> = recent.flat_map(|(new, old)| old.keys().chain([new])).copied().collect();
-        let incomplete = incomplete.iter().flat_map(|pin| pin.options.pin_update.into_iter().chain([pin.cid]));
+        let incomplete = incomplete.iter().filter(|pin| pin.kind != PinType::Meta);
+        let incomplete = incomplete.flat_map(|pin| pin.options.pin_update.into_iter().chain([pin.cid]));
         needed.extend(self.reached_from(incomplete.collect()));
         let ended = self.pairs().filter(|(new, _)| !needed.contains(new));
         ended.map(|(new, old)| Edit::Record(key(new, old), None)).collect()
@@ -103,5 +108,25 @@ impl Replacements {
             }
         }
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::PinOptions;
+
+    #[test]
+    fn the_root_of_sharded_content_replaces_nothing() {
+        let [new, old] = ["bafkqaaa", "bafkqabtnn53gs3th"].map(|text| text.parse::<Cid>().expect("a CID"));
+        let all = Replacements::read(&Records::from([(key(new, old), b"0".to_vec())]));
+        let now = Timestamp::from_unix(AGE_MIN_SECS, 0);
+        let outcome = |kind| {
+            let pin = Pin { kind, ..Pin::new(new, PinOptions::default()) };
+            (all.before(&pin), all.ended(&[pin], now))
+        };
+
+        assert_eq!(outcome(PinType::Data), ([old].into(), vec![]));
+        assert_eq!(outcome(PinType::Meta), ([].into(), vec![Edit::Record(key(new, old), None)]));
     }
 }
