@@ -53,7 +53,7 @@ impl Blockstore {
         DirBuilder::new().recursive(true).mode(0o700).create(own).map_err(|e| BlockError::io(own, &e))?;
         generation::check(&disks, &index)?;
         let mut sizes = find_segments(&disks, &index)?;
-        let suspects = loop {
+        let mut suspects = loop {
             let mut at = 0;
             match recover(&disks, &index, &mut sizes, &mut at) {
                 Err(BlockError::Io(reason)) if disks.place(at) > 0 && !disks.of(at).is_lost() => {
@@ -64,6 +64,9 @@ impl Blockstore {
             sizes.retain(|number, _| !disks.of(*number).is_lost());
         };
         let (checkpoint, synced) = (index.checkpoint()?, index.lengths()?);
+        // These have got their rows, but other rows can name blocks that they lack.
+        let unknown = sizes.range(checkpoint..).filter(|(number, _)| synced.get(number) == Some(&0));
+        suspects.extend(unknown.map(|(number, _)| (*number, 0)));
         // Earlier ones get their lengths when they have been read.
         let grown =
             sizes.range(checkpoint..).filter(|(number, size)| synced.get(number).is_none_or(|synced| synced < size));

@@ -537,6 +537,27 @@ async fn a_disk_is_not_used_if_a_rebuild_has_accepted_another_state_of_it() {
 }
 
 #[tokio::test]
+async fn the_rows_of_the_last_segment_are_checked_if_the_own_folder_is_in_another_state() {
+    let config = EmbeddedConfig::default();
+    let (folder, store) = stopped(filled(config.clone(), 1).await).await;
+    let (other, _) = stopped({
+        let made = filled(config.clone(), 0).await;
+        fill(&made, [1]).await;
+        made
+    })
+    .await;
+    fs::copy(segments(other.path()).remove(0), segments(folder.path()).remove(0)).expect("copied");
+    let generation = fs::read_to_string(folder.path().join("generation")).expect("read");
+    let id = generation.split(' ').next().expect("an ID");
+    fs::write(folder.path().join("generation"), format!("{id} 0")).expect("written");
+
+    let made = reopen_with(config, folder, store);
+    until_all_are_back(&made).await;
+
+    assert_eq!(made.node.has_block(&block(0).cid).await, Ok(false));
+}
+
+#[tokio::test]
 async fn an_empty_marker_makes_an_empty_folder_the_replacement_of_a_disk() {
     let shelf = Shelf::new();
     let made = filled(shelf.config("0", &["20MB"]), 2).await;
