@@ -114,17 +114,18 @@ impl BlockAdder {
             entries.connector = Some(&*self.connector);
             let roots = entries.read(parts).await;
             let absent = std::mem::take(&mut entries.absent_roots);
+            let is_complete = entries.is_complete;
             drop(entries);
-            (destinations, roots.map(|roots| (roots, absent)))
+            (destinations, roots.map(|roots| (roots, absent, is_complete)))
         };
-        let (roots, absent) = ingest.store(&peers, produce).await?;
+        let (roots, absent, is_complete) = ingest.store(&peers, produce).await?;
         if params.no_pin {
             return Ok(());
         }
         quota.iter().try_for_each(QuotaCounter::count_shared)?;
         for root in &roots {
             let origin = match params.format {
-                AddFormat::Car => Origin::CarFiles { has_root: !absent.contains(root) },
+                AddFormat::Car => Origin::CarFiles { has_root: !absent.contains(root), is_complete },
                 _ => Origin::Files,
             };
             let pin = pin_of(&params, *root, &allocations);

@@ -1,5 +1,5 @@
 //! Finds out whether CAR files have every block that they link to. Shards are cut from the blocks of an upload, so no
-//! peer would ever fetch a missing one, or notice that it is missing.
+//! peer would ever fetch a missing one, or notice that it is missing. And only a complete file is sure to get a copy that its add can wait for.
 
 use cluster_component::allowance::Allowance;
 use cluster_component::errors::ClusterError;

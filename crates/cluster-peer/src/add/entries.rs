@@ -62,6 +62,8 @@ pub(super) struct Entries<'a> {
     pub(super) connector: Option<&'a dyn IpfsConnector>,
     /// The roots of CAR files whose blocks were not in them.
     pub(super) absent_roots: Vec<Cid>,
+    /// Whether CAR files are known to have had every block that they link to.
+    pub(super) is_complete: bool,
     sink: Sink<'a>,
     lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
     tasks: &'a TaskScope,
@@ -84,6 +86,7 @@ impl<'a> Entries<'a> {
             quota: None,
             connector: None,
             absent_roots: Vec::new(),
+            is_complete: false,
             sink,
             lines,
             tasks,

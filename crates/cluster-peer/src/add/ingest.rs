@@ -27,7 +27,7 @@ pub(super) enum Origin {
     /// An add has made all blocks of the pin.
     Files,
     /// A CAR file can lack blocks, which the trackers then fetch.
-    CarFiles { has_root: bool },
+    CarFiles { has_root: bool, is_complete: bool },
     /// A restore has found all blocks of the pin.
     Backup,
 }
@@ -179,8 +179,9 @@ pub(super) async fn protect(
     let mut is_left_to_tracker = false;
     for peer in peers {
         let target = if peer == rpc.me() { Target::Local } else { Target::Peer(peer) };
-        if let Origin::CarFiles { has_root } = origin
-            && rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await.is_err()
+        if let Origin::CarFiles { has_root, is_complete } = origin
+            && let Err(error) = rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await
+            && !(is_complete && error.is_unknown_call())
         {
             // The trackers fetch what the file lacked. But if the root is gone too, the upload was collected.
             let root = Pin {
@@ -188,7 +189,8 @@ pub(super) async fn protect(
                 ..Pin::new(pin.cid, PinOptions { mode: PinMode::Direct, ..PinOptions::default() })
             };
             match rpc.call::<IPFSConnector::KeepStored>(target, root).await {
-                Err(error) if has_root && !error.is_unknown_call() => failure = Some((peer, error)),
+                Err(error) if error.is_unknown_call() => {}
+                Err(error) if has_root => failure = Some((peer, error)),
                 _ => return Ok(()),
             }
             continue;

@@ -248,6 +248,32 @@ fn proc_an_add_to_a_peer_of_the_reference_succeeds_only_if_that_pins_it() {
 }
 
 #[test]
+fn proc_the_add_of_a_car_file_waits_for_a_peer_of_the_reference_unless_it_lacks_blocks() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, [place, _]) = mixed_places(theirs());
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peer = place.start();
+    can_choose(&peer, 2);
+    first.kubo.world().refuse_pins = Some("not found".into());
+    let add = |root: &dag::Block| {
+        let file = place.path().join("upload.car");
+        let car = [dag::car::header(&root.cid), dag::car::section(&root.cid, &root.data)].concat();
+        std::fs::write(&file, car).expect("written");
+        let file = file.display().to_string();
+        peer.ctl(&["add", "-Q", "--format", "car", "--replication", "1", "--allocations", &first.id, &file])
+    };
+    let leaf = dag::shard::node(&[]);
+
+    let partial = add(&dag::shard::node(&[leaf.cid]));
+    assert_eq!(partial.code, 0, "{partial:?}");
+
+    let complete = add(&leaf);
+    assert!(complete.code != 0 && complete.stdout.contains("no member has pinned it"), "{complete:?}");
+}
+
+#[test]
 fn proc_the_blocks_that_a_peer_of_the_reference_has_sent_wait_for_their_pin() {
     let Some(programs) = programs() else { return };
     let _alone = ALONE.blocking_lock();
