@@ -66,7 +66,9 @@ fn show(context: &Context, result: &Restored, is_dry_run: bool) {
     let Restored { cid, name, error, .. } = result;
     let content = match result.content {
         Remains::Stored => format!("stored at {}", human::count(result.peers.len() as u64, "peer")),
-        Remains::Unknown => "content not found, but some peers do not answer, or a direct pin has its root".into(),
+        Remains::Unknown => {
+            "content not confirmed: a peer does not answer or cannot check it, or a direct pin has its root".into()
+        }
         Remains::Gone => "CONTENT IS GONE".into(),
     };
     let expiry = if result.was_expired { ", past expiry dropped" } else { "" };
