@@ -33,6 +33,9 @@ const LINKS_MAX: usize = 4_096;
 /// How many roots are looked up at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
 
+/// How many CIDs of a stream are remembered: 25 MiB, for 64 GiB of the usual blocks.
+const SENT_MAX: usize = 1 << 18;
+
 impl IpfsHttp {
     /// Protects these roots, until [`stop_protecting`](Self::stop_protecting) is called.
     pub(super) async fn protect(&self, mut roots: PageStream<Cid, ConnectorError>) -> Result<(), ConnectorError> {
@@ -61,21 +64,27 @@ impl IpfsHttp {
     /// reference does not look for that.
     pub(super) async fn put_despite_collections(&self, blocks: Blocks) -> Result<(), ConnectorError> {
         let began_at = self.clock.now().mono;
-        let ends = Arc::new(Mutex::new(None));
-        let noted = Arc::clone(&ends);
+        let sent = Arc::new(Mutex::new(Vec::new()));
+        let noted = Arc::clone(&sent);
         let note = move |block: &Block| {
-            if !block.is_verified() {
-                noted.lock().get_or_insert([block.cid; 2])[1] = block.cid;
+            let mut noted = noted.lock();
+            if !block.is_verified() && noted.len() <= SENT_MAX {
+                noted.push(block.cid);
             }
         };
         self.put_blocks(blocks.inspect_ok(note).boxed()).await?;
-        let Some(ends) = *ends.lock() else { return Ok(()) };
-        if *self.collecting.read().await >= Some(began_at) {
-            for root in ends {
-                self.check_stored(&Pin::new(root, PinOptions::default())).await?;
-            }
+        let sent = std::mem::take(&mut *sent.lock());
+        if sent.is_empty() || *self.collecting.read().await < Some(began_at) {
+            return Ok(());
         }
-        Ok(())
+        let collected = || {
+            ConnectorError::NotFound("a garbage collection can have removed blocks of this upload (repeat it)".into())
+        };
+        if sent.len() > SENT_MAX {
+            return Err(collected());
+        }
+        let look_up = |cid| async move { self.if_stored(cid).await?.map(drop).ok_or_else(collected) };
+        stream::iter(sent).map(Ok).try_for_each_concurrent(LOOKUPS_AT_ONCE, look_up).await
     }
 
     async fn add_link(&self, links: &mut Vec<Cid>, cid: Cid) -> Result<(), ConnectorError> {

@@ -379,15 +379,24 @@ async fn a_root_that_is_stored_again_after_a_collection_does_not_stand_for_its_c
 }
 
 #[tokio::test]
-async fn all_content_of_another_peer_is_looked_up_if_a_collection_has_ended_during_its_stream() {
+async fn a_stream_of_another_peer_fails_only_if_a_collection_has_removed_one_of_its_blocks() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
-    let root = dag::shard::node(&[*numbered(1, 10)[0].cid]);
-    let send = || connector.block_put(stream::iter([Ok(Block::claimed(Cid(root.cid), root.data.clone()))]).boxed());
-    assert_eq!(send().await, Ok(()));
-
-    // The clock does not move, so both are at the same time.
+    let claimed = |block: dag::Block| Block::claimed(Cid(block.cid), block.data);
+    // As that of a shard, its link leads out of the stream.
+    let root = claimed(dag::shard::node(&[*numbered(1, 10)[0].cid]));
+    let send = |blocks: Vec<Block>| connector.block_put(stream::iter(blocks).map(Ok).boxed());
+    // The clock does not move, so all streams run at the time of the collection.
     connector.repo_gc().await.expect("collected");
+    assert_eq!(send(vec![root.clone()]).await, Ok(()));
 
-    assert!(matches!(send().await, Err(ConnectorError::NotFound(_))));
+    let lost = claimed(dag::shard::node(&[]));
+    let absent = format!("block was not found locally (offline): ipld: could not find {}", lost.cid);
+    let body = serde_json::json!({ "Message": absent, "Code": 0, "Type": "error" }).to_string().into();
+    let call = format!("POST /api/v0/block/stat?arg={}&offline=true", lost.cid);
+    kubo.world().scripted.insert(call, Scripted { status: 500, headers: Vec::new(), body });
+
+    // The sample of so many blocks leaves out the second.
+    let blocks = [vec![root.clone(), lost], vec![root; 100]].concat();
+    assert!(matches!(send(blocks).await, Err(ConnectorError::NotFound(_))));
 }
