@@ -4,6 +4,7 @@
 use super::Shared;
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};
+use super::pings::Pings;
 use super::probes::Probes;
 use super::watched::Watched;
 use bitswap::PROTOCOLS;
@@ -45,7 +46,7 @@ const PROTOCOL_VERSION: &str = "ipfs/0.1.0";
 pub(super) struct Behaviour {
     limits: connection_limits::Behaviour,
     identify: identify::Behaviour,
-    ping: ping::Behaviour,
+    ping: Pings,
     pub(super) streams: streams::Behaviour,
     pub(super) dht: Toggle<Watched>,
     pub(super) lan_dht: Toggle<Watched>,
@@ -81,7 +82,7 @@ impl Behaviour {
         Self {
             limits: connection_limits::Behaviour::new(limits(config)),
             identify: identify::Behaviour::new(identify),
-            ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_EVERY)),
+            ping: Pings::new(ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_EVERY)),
             streams: streams::Behaviour::new(protocols),
             dht: dht(Table::Wan).into(),
             lan_dht: dht(Table::Lan).into(),

@@ -12,6 +12,7 @@ mod driver;
 mod gate;
 mod origins;
 mod pace;
+mod pings;
 mod probes;
 mod reach;
 mod records;
