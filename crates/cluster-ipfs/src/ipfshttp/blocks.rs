@@ -96,7 +96,7 @@ impl Kind {
 }
 
 impl IpfsHttp {
-    pub(super) async fn put_blocks(&self, mut blocks: Blocks) -> Result<(), ConnectorError> {
+    pub(super) async fn put_blocks(&self, mut blocks: Blocks) -> Result<Sample, ConnectorError> {
         let Some(first) = blocks.next().await else {
             return Err(ConnectorError::Invalid("BlockStream: no blocks to peek in blocks channel".into()));
         };
@@ -110,7 +110,7 @@ impl IpfsHttp {
         let storable = |block: Block| async move { self.unless_corrupt(block.cid).await.map(|_| block) };
         let blocks = blocks.inspect_ok(|block| sample.note(block.cid)).map_ok(storable).try_buffered(LOOKUPS_AT_ONCE);
         self.put_all(&mut blocks.boxed().fuse()).await?;
-        self.check_sample(sample).await
+        Ok(sample)
     }
 
     async fn put_all(&self, mut blocks: Source<'_>) -> Result<(), ConnectorError> {

@@ -8,7 +8,7 @@ use super::verify::{HIDDEN, Stored, walk};
 use super::{COLLECT, IpfsHttp, stat_call};
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::component::{Blocks, IpfsConnector};
+use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
 use cluster_types::integrity::StoredLinks;
@@ -18,8 +18,6 @@ use dag::hash::Naming;
 use dag::links::Walk;
 use dag::pb::{Kind, Link, Node, UnixFs};
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
-use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The path of the directory in the mutable file system.
@@ -32,9 +30,6 @@ const LINKS_MAX: usize = 4_096;
 
 /// How many roots are looked up at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
-
-/// How many CIDs of a stream are remembered: 25 MiB, for 64 GiB of the usual blocks.
-const SENT_MAX: usize = 1 << 18;
 
 impl IpfsHttp {
     /// Protects these roots, until [`stop_protecting`](Self::stop_protecting) is called.
@@ -58,33 +53,6 @@ impl IpfsHttp {
         }
         let directory = self.store_directory(&links).await?;
         self.daemon.call(&format!("files/cp?arg=/ipfs/{directory}&arg={PATH}"), self.timeout()).await.map(drop)
-    }
-
-    /// Stores blocks. Later collections get those of another peer as roots, but one that began before their end can have removed some. The
-    /// reference does not look for that.
-    pub(super) async fn put_despite_collections(&self, blocks: Blocks) -> Result<(), ConnectorError> {
-        let began_at = self.clock.now().mono;
-        let sent = Arc::new(Mutex::new(Vec::new()));
-        let noted = Arc::clone(&sent);
-        let note = move |block: &Block| {
-            let mut noted = noted.lock();
-            if !block.is_verified() && noted.len() <= SENT_MAX {
-                noted.push(block.cid);
-            }
-        };
-        self.put_blocks(blocks.inspect_ok(note).boxed()).await?;
-        let sent = std::mem::take(&mut *sent.lock());
-        if sent.is_empty() || *self.collecting.read().await < Some(began_at) {
-            return Ok(());
-        }
-        let collected = || {
-            ConnectorError::NotFound("a garbage collection can have removed blocks of this upload (repeat it)".into())
-        };
-        if sent.len() > SENT_MAX {
-            return Err(collected());
-        }
-        let look_up = |cid| async move { self.if_stored(cid).await?.map(drop).ok_or_else(collected) };
-        stream::iter(sent).map(Ok).try_for_each_concurrent(LOOKUPS_AT_ONCE, look_up).await
     }
 
     async fn add_link(&self, links: &mut Vec<Cid>, cid: Cid) -> Result<(), ConnectorError> {

@@ -389,7 +389,8 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError> {
-        let stored = self.put_despite_collections(blocks).await;
+        let began_at = self.clock.now().mono;
+        let stored = async { self.check_add(self.put_blocks(blocks).await?, began_at).await }.await;
         self.count_trigger();
         stored
     }

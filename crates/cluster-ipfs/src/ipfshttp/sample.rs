@@ -1,14 +1,19 @@
-//! Notices a garbage collection during an add. The blocks of an add are not pinned yet, so a collection removes all
-//! that were stored before it, and a sample shows that.
+//! Notices a garbage collection during an add. The blocks of an add are not pinned yet, so a collection removes those
+//! that were stored before it, unless other pins have them. After one by this peer, all blocks are looked up. For one
+//! that the daemon has begun by itself, a sample must do.
 
 use super::IpfsHttp;
 use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
 use cluster_types::Cid;
 use futures::{StreamExt, TryStreamExt, stream};
+use std::time::Duration;
 
 /// The most blocks in a sample.
 const SAMPLE_MAX: usize = 64;
+
+/// How much is remembered of all CIDs: about 250,000, or 60 GiB of the usual blocks.
+const ALL_BYTES_MAX: usize = 8 << 20;
 
 /// How many of them the daemon is asked about at a time.
 const ASKED_AT_ONCE: usize = 4;
@@ -20,6 +25,9 @@ pub(super) struct Sample {
     count: u64,
     /// The distance is 2 to the power of this.
     halvings: u32,
+    /// The bytes of all CIDs, unless they are too many.
+    all: Vec<u8>,
+    is_cut: bool,
 }
 
 impl Sample {
@@ -28,6 +36,10 @@ impl Sample {
             self.cids.push(cid);
         }
         self.count += 1;
+        self.is_cut |= self.all.len() + cid.encoded_len() > ALL_BYTES_MAX;
+        if !self.is_cut {
+            self.all.extend((*cid).to_bytes());
+        }
         if self.cids.len() > SAMPLE_MAX {
             self.cids = self.cids.iter().copied().step_by(2).collect();
             self.halvings += 1;
@@ -36,8 +48,20 @@ impl Sample {
 }
 
 impl IpfsHttp {
-    /// Fails if the daemon has lost a block of the sample.
-    pub(super) async fn check_sample(&self, sample: Sample) -> Result<(), ConnectorError> {
+    /// Fails if the daemon has lost a block of an add that began at this time. Waits for a running collection.
+    pub(super) async fn check_add(&self, sample: Sample, began_at: Duration) -> Result<(), ConnectorError> {
+        if *self.collecting.read().await < Some(began_at) {
+            return self.check_present(sample.cids.into_iter()).await;
+        }
+        if sample.is_cut {
+            let text = "a garbage collection has run during the add, and can have removed blocks: add it again";
+            return Err(ConnectorError::Refused(text.into()));
+        }
+        let mut all = &sample.all[..];
+        self.check_present(std::iter::from_fn(|| cid::Cid::read_bytes(&mut all).ok().map(Cid))).await
+    }
+
+    async fn check_present(&self, cids: impl Iterator<Item = Cid>) -> Result<(), ConnectorError> {
         let check = |cid: Cid| async move {
             match self.daemon.call(&super::stat_call(&cid), self.timeout()).await {
                 Err(error) if error.refusal() == Some(RefusalCause::MissingBlock) => {
@@ -50,7 +74,7 @@ impl IpfsHttp {
                 Err(error) => Err(error),
             }
         };
-        stream::iter(sample.cids).map(Ok).try_for_each_concurrent(ASKED_AT_ONCE, check).await
+        stream::iter(cids).map(Ok).try_for_each_concurrent(ASKED_AT_ONCE, check).await
     }
 }
 

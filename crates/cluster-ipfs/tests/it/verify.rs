@@ -379,7 +379,7 @@ async fn a_root_that_is_stored_again_after_a_collection_does_not_stand_for_its_c
 }
 
 #[tokio::test]
-async fn a_stream_of_another_peer_fails_only_if_a_collection_has_removed_one_of_its_blocks() {
+async fn an_add_fails_only_if_a_collection_has_removed_one_of_its_blocks() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
     let claimed = |block: dag::Block| Block::claimed(Cid(block.cid), block.data);
@@ -398,5 +398,5 @@ async fn a_stream_of_another_peer_fails_only_if_a_collection_has_removed_one_of_
 
     // The sample of so many blocks leaves out the second.
     let blocks = [vec![root.clone(), lost], vec![root; 100]].concat();
-    assert!(matches!(send(blocks).await, Err(ConnectorError::NotFound(_))));
+    assert!(matches!(send(blocks).await, Err(ConnectorError::Refused(_))));
 }
