@@ -531,6 +531,8 @@ rpc_table! {
         /// The same for the root of an incomplete add, which garbage collection then keeps. The reference lacks it.
         Trusted unary KeepStored (PinOf) -> () = |c, pin| async move {
             c.copies.note_upload(&pin.cid, true)?;
+            // A collection that is running has its roots already.
+            c.connector.outlives_collection(&pin).await?;
             c.connector.check_stored(&pin).await.map_err(ClusterError::from)
         };
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
