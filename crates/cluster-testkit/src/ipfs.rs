@@ -54,6 +54,8 @@ pub struct World {
     pub pins_unhashed: bool,
     /// A running collection takes all content that has no protection yet.
     pub is_collecting: bool,
+    /// Whether a collection has left only the roots of what was added.
+    pub has_only_roots: bool,
     /// Every call fails, as if the daemon did not run.
     pub down: bool,
     /// The next call that begins with this, such as `pin `, panics with [`INJECTED_PANIC`].
@@ -123,6 +125,7 @@ impl Default for FakeConnector {
             uncheckable: BTreeMap::new(),
             pins_unhashed: false,
             is_collecting: false,
+            has_only_roots: false,
             down: false,
             panics_at: None,
             room_for_blocks: None,
@@ -455,6 +458,11 @@ impl IpfsConnector for FakeConnector {
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         Ok(self.called(format!("has_block {cid}"))?.blocks.contains_key(cid))
+    }
+
+    async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        let is_lacking = self.world().has_only_roots && pin.max_depth != 0;
+        if is_lacking { Err(ConnectorError::NotFound("a block is not stored".into())) } else { Ok(()) }
     }
 
     async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {

@@ -37,7 +37,7 @@ impl Entries<'_> {
             self.check_roots(roots.len() + 1, ONE_ROOT)?;
             roots.extend(self.car(&part.path, bytes, &mut coverage).await?);
         }
-        self.is_complete = coverage.is_some_and(|coverage| coverage.check().is_ok());
+        self.is_complete = coverage.is_some_and(|coverage| coverage.is_complete());
         Ok(roots)
     }
 

@@ -19,6 +19,7 @@ pub(super) struct Coverage {
     wanted: BTreeMap<u128, Cid>,
     /// The most blocks that were wanted at a time.
     wanted_most: usize,
+    has_unknown_codec: bool,
     allowance: Allowance,
 }
 
@@ -32,7 +33,10 @@ impl Coverage {
         match links_of(&block.cid, &block.data) {
             Ok(links) => links.into_iter().try_for_each(|link| self.want(Cid(link))),
             // No peer can follow its links either.
-            Err(LinksError::UnknownCodec(..)) => Ok(()),
+            Err(LinksError::UnknownCodec(..)) => {
+                self.has_unknown_codec = true;
+                Ok(())
+            }
             Err(error) => Err(ClusterError::Body(error.to_string())),
         }
     }
@@ -49,6 +53,11 @@ impl Coverage {
             self.allowance.take(WANTED_BYTES, "the links of a CAR file", ADVICE)?;
         }
         Ok(())
+    }
+
+    /// Whether a peer that has stored these blocks must find all of them.
+    pub(super) fn is_complete(&self) -> bool {
+        self.wanted.is_empty() && !self.has_unknown_codec
     }
 
     pub(super) fn check(&self) -> Result<(), ClusterError> {

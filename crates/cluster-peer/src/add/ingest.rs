@@ -183,6 +183,10 @@ pub(super) async fn protect(
             && let Err(error) = rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await
             && !(is_complete && error.is_unknown_call())
         {
+            if is_complete {
+                failure = Some((peer, error));
+                continue;
+            }
             // The trackers fetch what the file lacked. But if the root is gone too, the upload was collected.
             let root = Pin {
                 max_depth: 0,

@@ -82,6 +82,25 @@ async fn a_second_root_is_rejected_before_it_is_read() {
     assert!(refused.to_string().contains("add without shard=true"), "{refused}");
 }
 
+#[tokio::test]
+async fn the_add_of_a_car_file_fails_if_a_collection_has_taken_blocks_that_it_had() {
+    let world = World::new();
+    world.daemon.world().has_only_roots = true;
+    let leaf = dag::shard::node(&[]);
+    let root = dag::shard::node(&[leaf.cid]);
+    let succeeds = async |blocks: &[&dag::Block]| {
+        let sections = blocks.iter().map(|block| dag::car::section(&block.cid, &block.data));
+        let car = Vec::from_iter([dag::car::header(&root.cid)].into_iter().chain(sections).map(Ok));
+        let car =
+            Part { path: "a.car".into(), kind: PartKind::File(stream::iter(car).boxed()), mode: None, mtime: None };
+        let params = AddParams { format: AddFormat::Car, ..AddParams::default() };
+        let lines: Vec<_> = adder(&world).add(Box::new(()), params, stream::iter([Ok(car)]).boxed()).collect().await;
+        lines.iter().all(Result::is_ok)
+    };
+
+    assert_eq!([succeeds(&[&root]).await, succeeds(&[&leaf, &root]).await], [true, false]);
+}
+
 /// `add -r ..` must pin the directory, not each of its entries.
 #[tokio::test]
 async fn a_directory_without_a_name_is_the_root_of_the_following_entries() {
