@@ -54,7 +54,7 @@ impl Checker<'_> {
             let pieces = u64::from(location.offset) / UNCACHED_PIECE..=location.end(key) / UNCACHED_PIECE;
             for piece in pieces.filter(|piece| uncached.insert((location.segment, *piece))) {
                 file.quick(move |file| {
-                    drop_cached(file, piece * UNCACHED_PIECE);
+                    drop_cached(file, piece * UNCACHED_PIECE, UNCACHED_PIECE);
                     Ok(())
                 })?;
             }
@@ -274,11 +274,12 @@ fn read(files: &Files, key: &Key, location: Location) -> io::Result<Option<Recor
     Ok(Record::parse(bytes).filter(|record| record.key == *key))
 }
 
+/// Makes the next read of these bytes come from the device. The length 0 stands for all that follow.
 #[cfg(target_os = "linux")]
-fn drop_cached(file: &File, offset: u64) {
-    let length = std::num::NonZeroU64::new(UNCACHED_PIECE);
+pub(super) fn drop_cached(file: &File, offset: u64, length: u64) {
+    let length = std::num::NonZeroU64::new(length);
     let _only_advice = rustix::fs::fadvise(file, offset, length, rustix::fs::Advice::DontNeed);
 }
 
 #[cfg(not(target_os = "linux"))]
-fn drop_cached(_: &File, _: u64) {}
+pub(super) fn drop_cached(_: &File, _: u64, _: u64) {}

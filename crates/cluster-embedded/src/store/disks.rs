@@ -79,6 +79,14 @@ pub(super) fn is_loss(error: &io::Error) -> bool {
         || Errno::from_io_error(error).is_some_and(|errno| OF_DEVICES.contains(&errno))
 }
 
+/// Whether a change was made. A file system that has become read-only is still read, as it is.
+pub(super) fn unless_read_only(changed: io::Result<()>) -> io::Result<bool> {
+    match changed {
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(false),
+        changed => changed.map(|()| true),
+    }
+}
+
 impl Disk {
     /// The folder as the configuration names it.
     pub(super) fn name(&self) -> std::path::Display<'_> {

@@ -1,11 +1,13 @@
 //! Empties the disks whose capacity is 0, by moving the files of their segments to other disks, and says what the operator
-//! must know about the disks. The index does not name disks, so it does not change.
+//! must know about the disks. The rows of blocks do not name disks, so they do not change.
 
-use super::disks::Fault;
+use super::disks::{Disk, Fault};
 use super::error::BlockError;
+use super::index::Index;
 use super::log::sync_folder;
 use super::open::{COPY, write_again};
 use super::{Blockstore, lock, segment};
+use std::collections::BTreeMap;
 
 /// A disk that needs attention, by the folder that the configuration names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,8 +57,12 @@ impl Blockstore {
         if disk.is_lost() {
             return Err(BlockError::Busy(format!("the disk {} has just failed", disk.name())));
         }
+        let to = segment::path(&disk.segments, number);
+        if disk.calls.metadata(&to).is_ok() {
+            return Err(BlockError::Busy(format!("{} is a second file of a segment: restart the peer", to.display())));
+        }
         let copied = source.calls.open(&from).and_then(|from| write_again(&from, &disk.calls.create(&copy)?));
-        if let Err(error) = copied.and_then(|()| disk.calls.rename(&copy, &segment::path(&disk.segments, number))) {
+        if let Err(error) = copied.and_then(|()| disk.calls.rename(&copy, &to)) {
             let _missing = disk.calls.remove(&copy);
             return Err(BlockError::Io(format!("cannot copy {} to {}: {error}", from.display(), disk.name())));
         }
@@ -68,7 +74,28 @@ impl Blockstore {
             source.calls.remove(&from).map_err(|e| BlockError::io(&from, &e)).and_then(|()| sync_folder(source))
         {
             tracing::warn!(%error, "a segment was copied to another disk, but cannot be removed from this one");
+            if let Some((id, file)) = source.id().zip(source.calls.metadata(&from).ok()) {
+                self.index.set_left(&id, number, Some(file.len()))?;
+            }
         }
         Ok(())
     }
+}
+
+/// Leaves out the files that segments have left behind on a disk that is emptied. One counts again if its segment is lost
+/// at the new place.
+pub(super) fn without_left(
+    disk: &Disk,
+    index: &Index,
+    mut files: BTreeMap<u32, u64>,
+) -> Result<BTreeMap<u32, u64>, BlockError> {
+    let Some(id) = disk.id() else { return Ok(files) };
+    for (number, length) in index.left_lengths(&id)? {
+        if disk.is_emptied && files.get(&number) == Some(&length) && !index.is_in_doubt(number)? {
+            files.remove(&number);
+        } else {
+            index.set_left(&id, number, None)?;
+        }
+    }
+    Ok(files)
 }

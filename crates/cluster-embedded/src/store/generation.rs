@@ -26,6 +26,13 @@ pub(super) struct Generation {
     number: u64,
 }
 
+impl Disk {
+    /// It stays the same wherever the disk is mounted.
+    pub(super) fn id(&self) -> Option<String> {
+        self.generation.lock().as_ref().map(|generation| generation.id.clone())
+    }
+}
+
 impl Generation {
     fn path(disk: &Disk) -> PathBuf {
         disk.segments.with_file_name("generation")
@@ -112,7 +119,7 @@ pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
         let segments = sizes(&own.calls, &own.segments).map_err(|error| BlockError::io(&own.segments, &error))?;
         doubt(index, segments.into_keys())?;
     }
-    let mut ids = BTreeSet::from_iter(disks.all[0].generation.lock().as_ref().map(|own| own.id.clone()));
+    let mut ids = BTreeSet::from_iter(own.id());
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
         match is_older(disks, disk, index) {
             Ok(false) => {}

@@ -14,8 +14,15 @@ const CHECKPOINT: &[u8] = b"checkpoint";
 
 /// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the number of a segment. Such a row has the
 /// length of the segment at its last sync. That of a lost segment is 0, and stays, so that its number is not used
-/// again. The length that it had can follow. A segment whose blocks may lack rows has the length 0 too.
+/// again. A segment whose blocks may lack rows has the length 0 too.
 const LENGTH: &[u8] = b"segment/";
+
+/// The same for the length that a segment had when it was lost.
+const LOST: &[u8] = b"lost/";
+
+/// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the ID of a disk and the number of a segment that has moved
+/// away from it. Such a row has the length of the file, which could not be removed.
+const LEFT: &[u8] = b"left/";
 
 /// The key of an empty row in [`Table::BlockMeta`] that exists while damage was not traced to the pins that it affects.
 const UNTRACED: &[u8] = b"untraced";
@@ -48,8 +55,7 @@ impl Index {
 
     /// The last generation of a disk; 0 if it is unknown.
     pub(super) fn generation(&self, id: &str) -> Result<u64, StoreError> {
-        let row = self.store.get(Table::BlockMeta, &[GENERATION, id.as_bytes()].concat())?;
-        Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
+        self.number(&[GENERATION, id.as_bytes()].concat())
     }
 
     /// Whether this datastore has replaced a lost one, so that it cannot know the generations of the disks.
@@ -114,9 +120,14 @@ impl Index {
     /// The lengths that the segments had at their last syncs. Invalid rows are ignored: the next start writes them
     /// again.
     pub(super) fn lengths(&self) -> Result<BTreeMap<u32, u64>, StoreError> {
-        let (mut lengths, last) = (BTreeMap::new(), length_key(u32::MAX));
-        self.store.scan(Table::BlockMeta, Bound::Included(LENGTH), Bound::Excluded(&last), &mut |key, row| {
-            let number = key.strip_prefix(LENGTH).and_then(|number| number.try_into().ok()).map(u32::from_be_bytes);
+        self.by_segment(LENGTH)
+    }
+
+    fn by_segment(&self, prefix: &[u8]) -> Result<BTreeMap<u32, u64>, StoreError> {
+        let mut lengths = BTreeMap::new();
+        let last = [prefix, &u32::MAX.to_be_bytes()].concat();
+        self.store.scan(Table::BlockMeta, Bound::Included(prefix), Bound::Excluded(&last), &mut |key, row| {
+            let number = key.strip_prefix(prefix).and_then(|number| number.try_into().ok()).map(u32::from_be_bytes);
             lengths.extend(number.zip(row.first_chunk().copied().map(u64::from_be_bytes)));
             ControlFlow::Continue(())
         })?;
@@ -127,20 +138,51 @@ impl Index {
     pub(super) fn set_lost(&self, lengths: impl IntoIterator<Item = (u32, u64)>) -> Result<(), StoreError> {
         let mut batch = Batch::new();
         for (segment, length) in lengths {
-            batch.put(Table::BlockMeta, length_key(segment), [[0; 8], length.to_be_bytes()].concat());
+            batch.put(Table::BlockMeta, length_key(segment), vec![0; 8]);
+            batch.put(Table::BlockMeta, lost_key(segment), length.to_be_bytes().to_vec());
         }
         if batch.is_empty() { Ok(()) } else { self.store.write(batch) }
     }
 
     /// Up to where the blocks of a segment have rows, also if it is lost. 0: that is unknown.
     pub(super) fn indexed_length(&self, segment: u32) -> Result<u64, StoreError> {
-        let row = self.store.get(Table::BlockMeta, &length_key(segment))?;
-        Ok(row.and_then(|row| row.last_chunk().copied()).map_or(0, u64::from_be_bytes))
+        match self.length(segment)? {
+            0 => self.number(&lost_key(segment)),
+            length => Ok(length),
+        }
+    }
+
+    /// Whether a segment is lost, or its blocks may lack rows.
+    pub(super) fn is_in_doubt(&self, segment: u32) -> Result<bool, StoreError> {
+        Ok(self.store.get(Table::BlockMeta, &length_key(segment))?.is_some_and(|row| row[..] == [0; 8]))
+    }
+
+    /// The lengths of the files that segments have left behind on a disk.
+    pub(super) fn left_lengths(&self, id: &str) -> Result<BTreeMap<u32, u64>, StoreError> {
+        self.by_segment(&[LEFT, id.as_bytes()].concat())
+    }
+
+    pub(super) fn set_left(&self, id: &str, segment: u32, length: Option<u64>) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        match length {
+            Some(length) => batch.put(Table::BlockMeta, left_key(id, segment), length.to_be_bytes().to_vec()),
+            None => batch.delete(Table::BlockMeta, left_key(id, segment)),
+        }
+        self.store.write(batch)
+    }
+
+    /// The value of a row of [`Table::BlockMeta`]; 0 if it is missing or invalid.
+    fn number(&self, key: &[u8]) -> Result<u64, StoreError> {
+        let row = self.store.get(Table::BlockMeta, key)?;
+        Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
     }
 
     pub(super) fn set_lengths(&self, lengths: impl IntoIterator<Item = (u32, u64)>) -> Result<(), StoreError> {
         let mut batch = Batch::new();
-        lengths.into_iter().for_each(|(segment, length)| put_length(&mut batch, segment, length));
+        for (segment, length) in lengths {
+            put_length(&mut batch, segment, length);
+            batch.delete(Table::BlockMeta, lost_key(segment));
+        }
         if batch.is_empty() { Ok(()) } else { self.store.write(batch) }
     }
 
@@ -148,14 +190,14 @@ impl Index {
     pub(super) fn forget_length(&self, segment: u32) -> Result<(), StoreError> {
         let mut batch = Batch::new();
         batch.delete(Table::BlockMeta, length_key(segment));
+        batch.delete(Table::BlockMeta, lost_key(segment));
         self.store.write(batch)?;
         self.store.sync()
     }
 
     /// The length that a segment had at its last sync.
     pub(super) fn length(&self, segment: u32) -> Result<u64, StoreError> {
-        let row = self.store.get(Table::BlockMeta, &length_key(segment))?;
-        Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
+        self.number(&length_key(segment))
     }
 
     /// Removes everything, so that the next start reads all segments.
@@ -170,13 +212,14 @@ impl Index {
             self.store.write(batch)?;
         }
         let mut batch = Batch::new();
-        self.lengths()?.into_keys().for_each(|segment| batch.delete(Table::BlockMeta, length_key(segment)));
-        self.store.scan_prefix(Table::BlockMeta, GENERATION, &mut |key, _| {
-            if !key.ends_with(COMING.as_bytes()) {
-                batch.delete(Table::BlockMeta, key.to_vec());
-            }
-            ControlFlow::Continue(())
-        })?;
+        for prefix in [LENGTH, LOST, LEFT, GENERATION] {
+            self.store.scan_prefix(Table::BlockMeta, prefix, &mut |key, _| {
+                if !key.ends_with(COMING.as_bytes()) {
+                    batch.delete(Table::BlockMeta, key.to_vec());
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
         batch.delete(Table::BlockMeta, CHECKPOINT);
         self.store.write(batch)
     }
@@ -239,6 +282,14 @@ impl Index {
 
 fn length_key(segment: u32) -> Vec<u8> {
     [LENGTH, &segment.to_be_bytes()].concat()
+}
+
+fn lost_key(segment: u32) -> Vec<u8> {
+    [LOST, &segment.to_be_bytes()].concat()
+}
+
+fn left_key(id: &str, segment: u32) -> Vec<u8> {
+    [LEFT, id.as_bytes(), &segment.to_be_bytes()].concat()
 }
 
 fn put_length(batch: &mut Batch, segment: u32, length: u64) {

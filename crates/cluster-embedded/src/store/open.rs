@@ -1,7 +1,8 @@
 //! Opens the store. Incomplete records at the end are cut off after a crash, and missing rows are added to the index.
 
 use super::calls::{Calls, DiskFile};
-use super::disks::{Disk, Disks, Folder};
+use super::damage::drop_cached;
+use super::disks::{Disk, Disks, Folder, unless_read_only};
 use super::error::BlockError;
 use super::files::Files;
 use super::group::Group;
@@ -10,7 +11,7 @@ use super::lease::Leases;
 use super::log::{Log, sync_folder};
 use super::room::Limits;
 use super::segment::{Location, MAGIC, Scan, number_of, path};
-use super::{Blockstore, generation, lock};
+use super::{Blockstore, emptying, generation, lock};
 use cluster_types::store::{Datastore, StoreError};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
@@ -27,6 +28,8 @@ const ROWS: usize = 10_000;
 
 /// The name of a segment's copy until it is complete.
 pub(super) const COPY: &str = "segment.new";
+
+pub(super) const NUMBER_IN_USE: &str = "another disk has a segment with the number of one of its own";
 
 impl Blockstore {
     /// Opens the blocks in this folder, and creates it if it does not exist. Their index is in `store`.
@@ -154,13 +157,17 @@ fn list(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
 /// Finds the segments of all disks, and returns their sizes.
 ///
 /// The numbers of a disk that was away may have been used again. A move that was interrupted leaves a number on two disks,
-/// too. Such segments get new numbers, so that they are read like the latest.
+/// too. Such segments get new numbers, so that they are read like the latest. One on a read-only disk keeps its own, and is read too.
 fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, BlockError> {
     let mut found = BTreeMap::<u32, Vec<(usize, u64)>>::new();
     for (at, disk) in disks.all.iter().enumerate().filter(|(_, disk)| !disk.is_lost()) {
         let _missing = disk.calls.remove(&disk.segments.join(COPY));
         match sizes(&disk.calls, &disk.segments).map_err(|e| BlockError::io(&disk.segments, &e)) {
-            Ok(sizes) => sizes.into_iter().for_each(|(number, size)| found.entry(number).or_default().push((at, size))),
+            Ok(sizes) => {
+                for (number, size) in emptying::without_left(disk, index, sizes)? {
+                    found.entry(number).or_default().push((at, size));
+                }
+            }
             Err(error) if at == 0 => return Err(error),
             Err(error) => disk.lose(error.to_string()),
         }
@@ -171,13 +178,17 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
     for (number, files) in found {
         let is_twice = files.len() > 1;
         for (at, size) in files {
-            let (folder, mut new) = (&disks.all[at].segments, number);
+            let mut new = number;
             if is_twice {
                 last += 1;
                 new = last;
-                let renamed = disks.all[at].calls.rename(&path(folder, number), &path(folder, new));
-                match renamed.map_err(|e| BlockError::io(folder, &e)).and_then(|()| sync_folder(&disks.all[at])) {
-                    Ok(()) => {}
+                match renumber(&disks.all[at], number, new) {
+                    Ok(true) => {}
+                    Ok(false) if !sizes.contains_key(&number) => {
+                        new = number;
+                        index.set_lengths([(number, 0)])?;
+                    }
+                    Ok(false) => disks.all[at].lose(format!("it is read-only, and {NUMBER_IN_USE}")),
                     Err(error) if at == 0 => return Err(error),
                     Err(error) => disks.all[at].lose(error.to_string()),
                 }
@@ -196,6 +207,13 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
     }
     sizes.retain(|number, _| !disks.of(*number).is_lost());
     Ok(sizes)
+}
+
+/// Gives a segment another number, and returns whether it could.
+pub(super) fn renumber(disk: &Disk, number: u32, new: u32) -> Result<bool, BlockError> {
+    let renamed = disk.calls.rename(&path(&disk.segments, number), &path(&disk.segments, new));
+    let is_renamed = unless_read_only(renamed).map_err(|e| BlockError::io(&disk.segments, &e))?;
+    if is_renamed { sync_folder(disk).map(|()| true) } else { Ok(false) }
 }
 
 /// Checks and repairs the segments from the checkpoint on. Returns those that are damaged, each with the offset at
@@ -219,9 +237,10 @@ fn recover(
             Ok(scan) => scan,
             // The segment was created, but nothing in it was synced before the crash.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                disk.calls.remove(&path).map_err(refused)?;
+                if unless_read_only(disk.calls.remove(&path)).map_err(refused)? {
+                    sync_folder(disk)?;
+                }
                 sizes.remove(&number);
-                sync_folder(disk)?;
                 continue;
             }
             Err(error) => return Err(refused(error)),
@@ -229,7 +248,7 @@ fn recover(
         if !scan.has_magic {
             // After a power failure, the beginning of a new file can be empty.
             tracing::warn!(segment = %path.display(), "the beginning of a segment was damaged");
-            change(disk, &path, |file| file.write_all_at(&MAGIC, 0)).map_err(refused)?;
+            unless_read_only(change(disk, &path, |file| file.write_all_at(&MAGIC, 0))).map_err(refused)?;
         }
         let mut is_renewed = false;
         while let Some(record) = scan.next_good().map_err(refused)? {
@@ -266,8 +285,11 @@ fn recover(
                 damaged.entry(number).or_insert(kept);
             } else if index.behind(number, kept)?.is_empty() {
                 tracing::warn!(segment = %path.display(), kept, cut = rest, "truncating an incomplete segment");
-                change(disk, &path, move |file| file.set_len(kept)).map_err(refused)?;
-                sizes.insert(number, kept);
+                if unless_read_only(change(disk, &path, move |file| file.set_len(kept))).map_err(refused)? {
+                    sizes.insert(number, kept);
+                } else {
+                    damaged.entry(number).or_insert(kept);
+                }
             } else {
                 // The index has rows for what lies behind this place, so it was synced once. This is not an incomplete
                 // write, but damage.
@@ -290,20 +312,30 @@ fn renew(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
     let copy = disk.segments.join(COPY);
     let copied = calls.create(&copy).and_then(|to| write_again(&calls.open(segment)?, &to));
     let copied = copied.and_then(|()| calls.rename(&copy, segment));
-    let renewed = copied.or_else(|error| {
-        let _missing = calls.remove(&copy);
-        match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => overwrite(disk, segment),
-            _ => Err(error),
+    let Err(error) = copied else { return sync_folder(disk) };
+    let _missing = calls.remove(&copy);
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::ReadOnlyFilesystem => {
+            overwrite(disk, segment)
         }
-    });
-    renewed.map_err(|e| BlockError::io(segment, &e))?;
-    sync_folder(disk)
+        _ => Err(BlockError::io(segment, &error)),
+    }
 }
 
-/// Makes a segment durable by writing its own bytes to it again.
-pub(super) fn overwrite(disk: &Disk, segment: &Path) -> io::Result<()> {
-    write_again(&disk.calls.open(segment)?, &disk.calls.open_with(OpenOptions::new().write(true), segment)?)
+/// Makes a segment durable by writing its own bytes to it again. On a read-only disk, it is dropped from memory instead, so
+/// that only what is durable is read from now on.
+pub(super) fn overwrite(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
+    let failed = |error| BlockError::io(segment, &error);
+    let from = disk.calls.open(segment).map_err(failed)?;
+    let written = disk.calls.open_with(OpenOptions::new().write(true), segment).and_then(|to| write_again(&from, &to));
+    if unless_read_only(written).map_err(failed)? {
+        return sync_folder(disk);
+    }
+    let forget = |file: &File| {
+        drop_cached(file, 0, 0);
+        Ok(())
+    };
+    from.quick(forget).map_err(failed)
 }
 
 /// Not `io::copy`: with that, a file system can share the extents instead of writing them.

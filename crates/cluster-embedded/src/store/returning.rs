@@ -5,10 +5,9 @@
 use super::calls::Calls;
 use super::disks::{Disk, Marker, Unusable, is_loss};
 use super::error::BlockError;
-use super::log::sync_folder;
-use super::open::{overwrite, sizes};
+use super::open::{NUMBER_IN_USE, overwrite, renumber, sizes};
 use super::segment::{Key, Location, MAGIC, Scan, path};
-use super::{Blockstore, generation, lock};
+use super::{Blockstore, emptying, generation, lock};
 use cid::Cid;
 
 impl Blockstore {
@@ -55,22 +54,25 @@ impl Blockstore {
     fn list_returned_segments(&self, at: usize) -> Result<(), BlockError> {
         let disk = &self.disks.all[at];
         let failed = |error| BlockError::io(&disk.segments, &error);
-        let found = sizes(&disk.calls, &disk.segments).map_err(failed)?;
+        let found = emptying::without_left(disk, &self.index, sizes(&disk.calls, &disk.segments).map_err(failed)?)?;
         let last = found.last_key_value().map_or(0, |(number, _)| *number);
         // After this, no block waits for a row in a segment that gets another number.
         let _reported_to_its_writers = self.sync();
         let lengths = self.index.lengths()?;
         lock(&self.log).forget_lost();
         let mut listed = Vec::new();
-        let mut is_any_renamed = false;
         for (mut number, size) in found {
             let is_free = !lock(&self.log).sizes().contains_key(&number);
             self.files.close(number);
             if !is_free || !lengths.contains_key(&number) {
                 let new = lock(&self.log).take_number_above(last);
-                disk.calls.rename(&path(&disk.segments, number), &path(&disk.segments, new)).map_err(failed)?;
-                is_any_renamed = true;
-                number = new;
+                if renumber(disk, number, new)? {
+                    number = new;
+                } else if !is_free {
+                    return Err(BlockError::Io(format!(
+                        "the disk is read-only, and {NUMBER_IN_USE}: restart the peer"
+                    )));
+                }
             }
             // The rows of a shorter one are checked as after any truncation.
             if lengths.get(&number).is_none_or(|synced| (1..size).contains(synced)) {
@@ -78,9 +80,6 @@ impl Blockstore {
             }
             lock(&self.log).add_segment(number, at, size);
             listed.push(number);
-        }
-        if is_any_renamed {
-            sync_folder(disk)?;
         }
         generation::doubt_if_unseen(disk, &self.index, listed.into_iter())
     }
@@ -100,6 +99,7 @@ impl Blockstore {
             Err(error) if is_loss(&error) => return Ok(()),
             files => files.map_err(|error| BlockError::io(&disk.segments, &error))?,
         };
+        let files = emptying::without_left(disk, &self.index, files)?;
         let lengths = self.index.lengths()?;
         // The start has read these, and the log has written the rest.
         let is_recent = |number: &u32, size| {
@@ -119,7 +119,7 @@ impl Blockstore {
         let path = path(&disk.segments, number);
         let failed = |error| BlockError::io(&path, &error);
         let is_listed = lock(&self.log).sizes().contains_key(&number) && !self.disks.of(number).is_lost();
-        // It has moved, or is a second file with this number. The next start gives that another one.
+        // It has moved, or is a second file with this number, which can be about to replace the first. The next start gives that another one.
         if is_listed && self.disks.place(number) != at {
             return Ok(());
         }
@@ -144,8 +144,7 @@ impl Blockstore {
             let (missing, _) = scanned?;
             if !missing.is_empty() {
                 // In place, because somebody can still be copying the file.
-                overwrite(disk, &path).map_err(failed)?;
-                sync_folder(disk)?;
+                overwrite(disk, &path)?;
             }
             missing.into_iter().try_for_each(|row| self.put_back(row))?;
             // Other rows can name blocks that this file lacks.

@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
+mod read_only;
+
 /// A segment is full with two of these.
 const BLOCK_BYTES: usize = 600_000;
 
