@@ -3,6 +3,7 @@
 
 use super::IpfsHttp;
 use super::sample::Sample;
+use super::verify::Stored;
 use crate::daemon::RequestBody;
 use bytes::Bytes;
 use cluster_component::component::Blocks;
@@ -107,8 +108,11 @@ impl IpfsHttp {
         let mut sample = Sample::default();
         let blocks = stream::iter([first]).chain(blocks).filter(is_stored).map_err(cut);
         // Kubo skips a block that it has, even if that is damaged, or only its cache still lists it.
-        let storable = |block: Block| async move { self.unless_corrupt(block.cid).await.map(|_| block) };
-        let blocks = blocks.inspect_ok(|block| sample.note(block.cid)).map_ok(storable).try_buffered(LOOKUPS_AT_ONCE);
+        let storable = |block: Block| async move { self.unless_corrupt(block.cid).await.map(|found| (block, found)) };
+        let blocks = blocks.map_ok(storable).try_buffered(LOOKUPS_AT_ONCE).map_ok(|(block, found)| {
+            sample.note(block.cid, !matches!(found, Stored::Missing));
+            block
+        });
         self.put_all(&mut blocks.boxed().fuse()).await?;
         Ok(sample)
     }

@@ -1,6 +1,6 @@
 //! Notices a garbage collection during an add. The blocks of an add are not pinned yet, so a collection removes those
-//! that were stored before it, unless other pins have them. After one by this peer, all blocks are looked up. For one
-//! that the daemon has begun by itself, a sample must do.
+//! that were stored before it, and a sample shows that. But other pins can keep the blocks that the daemon had before. If there
+//! are such, or this peer has collected, all blocks are looked up.
 
 use super::IpfsHttp;
 use cluster_component::errors::ConnectorError;
@@ -28,10 +28,12 @@ pub(super) struct Sample {
     /// The bytes of all CIDs, unless they are too many.
     all: Vec<u8>,
     is_cut: bool,
+    has_known: bool,
 }
 
 impl Sample {
-    pub(super) fn note(&mut self, cid: Cid) {
+    pub(super) fn note(&mut self, cid: Cid, is_known: bool) {
+        self.has_known |= is_known;
         if self.count.trailing_zeros() >= self.halvings {
             self.cids.push(cid);
         }
@@ -50,15 +52,17 @@ impl Sample {
 impl IpfsHttp {
     /// Fails if the daemon has lost a block of an add that began at this time. Waits for a running collection.
     pub(super) async fn check_add(&self, sample: Sample, began_at: Duration) -> Result<(), ConnectorError> {
-        if *self.collecting.read().await < Some(began_at) {
-            return self.check_present(sample.cids.into_iter()).await;
-        }
-        if sample.is_cut {
+        let has_collected = *self.collecting.read().await >= Some(began_at);
+        if has_collected && sample.is_cut {
             let text = "a garbage collection has run during the add, and can have removed blocks: add it again";
             return Err(ConnectorError::Refused(text.into()));
         }
-        let mut all = &sample.all[..];
-        self.check_present(std::iter::from_fn(|| cid::Cid::read_bytes(&mut all).ok().map(Cid))).await
+        let checks_all = has_collected || sample.has_known;
+        if checks_all {
+            let mut all = &sample.all[..];
+            self.check_present(std::iter::from_fn(|| cid::Cid::read_bytes(&mut all).ok().map(Cid))).await?;
+        }
+        if checks_all && !sample.is_cut { Ok(()) } else { self.check_present(sample.cids.into_iter()).await }
     }
 
     async fn check_present(&self, cids: impl Iterator<Item = Cid>) -> Result<(), ConnectorError> {
@@ -86,7 +90,7 @@ mod tests {
     #[test]
     fn a_sample_is_small_and_spread_over_the_whole_add() {
         let mut sample = Sample::default();
-        (0..1_000).map(numbered_cid).for_each(|cid| sample.note(cid));
+        (0..1_000).map(numbered_cid).for_each(|cid| sample.note(cid, false));
         assert_eq!(sample.cids, (0..1_000).step_by(16).map(numbered_cid).collect::<Vec<_>>());
     }
 }

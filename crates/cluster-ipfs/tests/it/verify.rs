@@ -199,6 +199,22 @@ async fn an_add_fails_if_a_collection_removes_its_first_blocks() {
 }
 
 #[tokio::test]
+async fn an_add_fails_if_the_daemon_collects_its_only_new_block() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let blocks = numbered(100, 20);
+    // A sample of so many leaves out the second.
+    store(&*connector, &[&blocks[..1], &blocks[2..]].concat()).await;
+    let body = r#"{"Message":"ipld: could not find it"}"#.into();
+    let call = format!("POST /api/v0/block/stat?arg={}&offline=true", blocks[1].cid);
+    kubo.world().scripted.insert(call, Scripted { status: 500, headers: Vec::new(), body });
+
+    let added = connector.block_put(stream::iter(blocks).map(Ok).boxed()).await;
+
+    assert!(matches!(added, Err(ConnectorError::Refused(_))), "{added:?}");
+}
+
+#[tokio::test]
 async fn a_block_counts_as_absent_only_if_the_daemon_says_so() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;

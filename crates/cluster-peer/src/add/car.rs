@@ -27,7 +27,7 @@ impl Entries<'_> {
         mut parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let mut roots = Vec::new();
-        let mut coverage = Some(Coverage::default());
+        let mut coverage = self.is_sharded().then(Coverage::default);
         while let Some(part) = parts.next().await {
             let part = part?;
             super::entries::check_path(&part.path)?;
@@ -37,22 +37,7 @@ impl Entries<'_> {
             self.check_roots(roots.len() + 1, ONE_ROOT)?;
             roots.extend(self.car(&part.path, bytes, &mut coverage).await?);
         }
-        self.is_complete = coverage.is_some_and(|coverage| coverage.is_complete());
         Ok(roots)
-    }
-
-    /// Only a sharded add fails if its blocks cannot be followed.
-    fn cover(
-        &self,
-        coverage: &mut Option<Coverage>,
-        step: impl FnOnce(&mut Coverage) -> Result<(), ClusterError>,
-    ) -> Result<(), ClusterError> {
-        match coverage.as_mut().map(step) {
-            Some(Err(error)) if self.is_sharded() => return Err(error),
-            Some(Err(_)) => *coverage = None,
-            Some(Ok(())) | None => {}
-        }
-        Ok(())
     }
 
     async fn car(
@@ -86,7 +71,9 @@ impl Entries<'_> {
             for block in blocks.iter().filter(|block| roots.contains(&block.cid)) {
                 sizes.insert(block.cid, file_size(block));
             }
-            self.cover(coverage, |coverage| blocks.iter().try_for_each(|block| coverage.receive(block)))?;
+            if let Some(coverage) = coverage {
+                blocks.iter().try_for_each(|block| coverage.receive(block))?;
+            }
             bytes += blocks.iter().map(|block| block.data.len() as u64).sum::<u64>();
             self.send(blocks).await?;
         }
@@ -95,8 +82,8 @@ impl Entries<'_> {
             return Err(ClusterError::Body("empty car, no roots".into()));
         }
         self.count_roots(roots.len())?;
-        self.cover(coverage, |coverage| roots.iter().try_for_each(|root| coverage.want(Cid(*root))))?;
-        if let Some(coverage) = coverage.as_ref().filter(|_| self.is_sharded()) {
+        if let Some(coverage) = coverage {
+            roots.iter().try_for_each(|root| coverage.want(Cid(*root)))?;
             coverage.check()?;
         }
         self.absent_roots.extend(roots.iter().filter(|root| !sizes.contains_key(root)).copied().map(Cid));

@@ -1,5 +1,5 @@
 //! Finds out whether CAR files have every block that they link to. Shards are cut from the blocks of an upload, so no
-//! peer would ever fetch a missing one, or notice that it is missing. And only a complete file is sure to get a copy that its add can wait for.
+//! peer would ever fetch a missing one, or notice that it is missing.
 
 use cluster_component::allowance::Allowance;
 use cluster_component::errors::ClusterError;
@@ -19,7 +19,6 @@ pub(super) struct Coverage {
     wanted: BTreeMap<u128, Cid>,
     /// The most blocks that were wanted at a time.
     wanted_most: usize,
-    has_unknown_codec: bool,
     allowance: Allowance,
 }
 
@@ -33,10 +32,7 @@ impl Coverage {
         match links_of(&block.cid, &block.data) {
             Ok(links) => links.into_iter().try_for_each(|link| self.want(Cid(link))),
             // No peer can follow its links either.
-            Err(LinksError::UnknownCodec(..)) => {
-                self.has_unknown_codec = true;
-                Ok(())
-            }
+            Err(LinksError::UnknownCodec(..)) => Ok(()),
             Err(error) => Err(ClusterError::Body(error.to_string())),
         }
     }
@@ -53,11 +49,6 @@ impl Coverage {
             self.allowance.take(WANTED_BYTES, "the links of a CAR file", ADVICE)?;
         }
         Ok(())
-    }
-
-    /// Whether a peer that has stored these blocks must find all of them.
-    pub(super) fn is_complete(&self) -> bool {
-        self.wanted.is_empty() && !self.has_unknown_codec
     }
 
     pub(super) fn check(&self) -> Result<(), ClusterError> {
