@@ -188,6 +188,14 @@ pub trait Upload: Send + Sync + 'static {
     /// When the block exceeds the quota.
     fn count(&self, bytes: u64) -> Result<(), ClusterError>;
 
+    /// Counts the sizes of the roots in place of the blocks. Call this after the last block.
+    ///
+    /// # Errors
+    /// When they exceed the quota.
+    fn count_roots(&self, _bytes: u64) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// Sets the request for a root, whose share of the counted bytes is `size`.
     async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError>;
 }

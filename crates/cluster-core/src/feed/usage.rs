@@ -118,6 +118,12 @@ impl Charge {
         })
     }
 
+    /// Its size, if it counts for this owner.
+    #[must_use]
+    pub fn size_for(&self, owner: &Owner) -> Option<Size> {
+        self.owners.contains(owner).then_some(self.size)
+    }
+
     /// Whether it counts for somebody, and its size must still be found out.
     #[must_use]
     pub fn lacks_size(&self) -> bool {

@@ -136,8 +136,7 @@ impl Sizes {
 
 impl Allowance {
     fn reserve(&self, bytes: u64) -> Result<(), String> {
-        let refusals: Vec<_> =
-            self.holds.iter().filter_map(|hold| hold.set(0, bytes.saturating_sub(self.counted)).err()).collect();
+        let refusals: Vec<_> = self.holds.iter().filter_map(|hold| hold.set(0, bytes).err()).collect();
         match &refusals[..] {
             _ if refusals.len() < self.holds.len() => Ok(()),
             [only] => Err(only.to_string()),

@@ -37,14 +37,28 @@ struct Books {
     is_counted: bool,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Held {
     cid: Option<Cid>,
     pins: u64,
     bytes: u64,
+    /// The size with which the totals include the CID for this owner.
+    charged: Option<Size>,
 }
 
-/// Reserved room. It is freed when this is dropped, or when the totals include what it was reserved for.
+impl Held {
+    /// The pins and the bytes that the totals do not include.
+    fn excess(&self) -> (u64, u64) {
+        match self.charged {
+            None => (self.pins, self.bytes),
+            Some(size) if size.is_complete => (0, 0),
+            Some(size) => (0, self.bytes.saturating_sub(size.bytes)),
+        }
+    }
+}
+
+/// Reserved room, until this is dropped. That for a CID counts only as far as the totals do not include it, so a removal of the CID
+/// frees none of it.
 pub(crate) struct Hold {
     ledger: Arc<Ledger>,
     key: (Owner, u64),
@@ -98,7 +112,7 @@ impl Ledger {
         Ok(Account::read(&self.state.records(&account::prefix(name))?, name).map(|account| account.rights))
     }
 
-    /// Begins a reservation, which is empty.
+    /// Begins a reservation, which is empty. With a CID, this uses the disk.
     pub(crate) fn hold(
         self: &Arc<Self>,
         owner: &Owner,
@@ -106,10 +120,15 @@ impl Ledger {
         cid: Option<Cid>,
     ) -> Result<Hold, ClusterError> {
         self.check_counted()?;
+        cid.into_iter().try_for_each(|cid| self.count([(cid, Size::default())]))?;
+        let _charge_stays = cid.map(|_| lock_blocking(&self.writing));
+        let charge = cid.map(|cid| Charge::load(&*self.store, &cid)).transpose()?;
         let mut books = self.books.lock();
         books.holds += 1;
         let key = (owner.clone(), books.holds);
-        books.held.insert(key.clone(), Held { cid, pins: 0, bytes: 0 });
+        books
+            .held
+            .insert(key.clone(), Held { cid, charged: charge.and_then(|it| it.size_for(owner)), ..Held::default() });
         Ok(Hold { ledger: Arc::clone(self), key, rights })
     }
 
@@ -204,13 +223,11 @@ async fn page_by_page(step: impl Fn(Option<Cid>) -> Result<Option<Cid>, StateErr
 impl Books {
     fn enter(&mut self, totals: BTreeMap<Owner, Used>, charges: &BTreeMap<Cid, Charge>) {
         for (owner, used) in totals {
-            let is_included = |held: &Held| {
-                let charge = held.cid.and_then(|cid| charges.get(&cid));
-                charge.is_some_and(|charge| {
-                    charge.owners.contains(&owner) && (held.bytes == 0 && held.pins > 0 || charge.size.is_complete)
-                })
-            };
-            self.held.extract_if(holds_of(&owner), |_, held| is_included(held)).for_each(drop);
+            for (_, held) in self.held.range_mut(holds_of(&owner)) {
+                if let Some(charge) = held.cid.and_then(|cid| charges.get(&cid)) {
+                    held.charged = charge.size_for(&owner);
+                }
+            }
             self.used.remove(&owner);
             self.used.extend((used.pins > 0).then_some((owner, used)));
         }
@@ -219,11 +236,10 @@ impl Books {
     /// What an owner uses, with all reservations but this one.
     fn used_without(&self, key: &(Owner, u64)) -> Used {
         let others = self.held.range(holds_of(&key.0)).filter(|((_, number), _)| *number != key.1);
-        others.fold(self.used.get(&key.0).copied().unwrap_or_default(), |used, (_, held)| Used {
-            pins: used.pins + held.pins,
-            bytes: used.bytes.saturating_add(held.bytes),
-            ..used
-        })
+        others.map(|(_, held)| held.excess()).fold(
+            self.used.get(&key.0).copied().unwrap_or_default(),
+            |used, (pins, bytes)| Used { pins: used.pins + pins, bytes: used.bytes.saturating_add(bytes), ..used },
+        )
     }
 }
 
@@ -241,11 +257,18 @@ impl Hold {
         let mut books = self.ledger.books.lock();
         let used = books.used_without(&self.key);
         let Some(held) = books.held.get_mut(&self.key) else { return Ok(()) };
+        let wanted = Held { pins, bytes, ..*held };
         if pins > held.pins || bytes > held.bytes {
+            let (pins, bytes) = wanted.excess();
             used.check(&self.rights, pins, bytes).map_err(ClusterError::Quota)?;
         }
-        (held.pins, held.bytes) = (pins, bytes);
+        *held = wanted;
         Ok(())
+    }
+
+    /// Reserves a pin that takes the place of another one, and so fits.
+    pub(crate) fn take_place(&self) {
+        self.ledger.books.lock().held.entry(self.key.clone()).and_modify(|held| held.pins = 1);
     }
 
     /// The most bytes that it could reserve.
@@ -260,5 +283,27 @@ impl Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         self.ledger.books.lock().held.remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_testkit::chance::numbered_cid;
+
+    #[test]
+    fn the_room_of_a_request_that_is_under_way_counts_once_whether_its_cid_is_pinned_or_removed() {
+        let ann = Owner::user("ann");
+        let cid = numbered_cid(1);
+        let mut books = Books::default();
+        books.held.insert((ann.clone(), 1), Held { cid: Some(cid), pins: 1, bytes: 10, charged: None });
+        let one = Used { pins: 1, bytes: 10, pins_without_size: 0 };
+        let pinned = Charge { size: Size { is_complete: true, bytes: 10 }, owners: [ann.clone()].into() };
+
+        for (used, charge) in [(one, pinned), (Used::default(), Charge::default())] {
+            books.enter([(ann.clone(), used)].into(), &[(cid, charge)].into());
+
+            assert_eq!(books.used_without(&(ann.clone(), 2)), one);
+        }
     }
 }

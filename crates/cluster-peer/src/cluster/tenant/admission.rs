@@ -9,6 +9,7 @@ use cluster_component::component::{Replacement, Successor, Upload};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::patience;
 use cluster_component::rpc::Caller;
+use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
 use cluster_types::follow::KEY_PREFIX;
@@ -70,6 +71,8 @@ impl TenantView {
         let Replacement { old, new, choose } = replacement;
         self.check_own(old).await?;
         let (size, hold) = self.reserve(new, Purpose::Successor(old), Size::default()).await?;
+        let hold = Arc::new(hold);
+        let room = Arc::clone(&hold);
         let owner = self.owner.clone();
         let choose = Arc::new(move |of_old: &Requests, of_new: &Requests| {
             of_old.by_owner.get(&owner).ok_or(ClusterError::NotPinned)?;
@@ -77,6 +80,11 @@ impl TenantView {
             check(&pin)?;
             pin.options.shard_size = complete_bytes(size);
             ends.retain(|other| *other == owner);
+            match &*room {
+                Some(room) if !ends.is_empty() => room.take_place(),
+                Some(room) => room.set(1, size.bytes)?,
+                None => {}
+            }
             Ok(Successor { owner: owner.clone(), pin, ends })
         });
         let this = self.clone();
@@ -92,11 +100,12 @@ impl TenantView {
         check(pin)?;
         self.check_predecessor(pin, purpose).await?;
         let (size, hold) = self.reserve(pin.cid, purpose, size).await?;
+        hold.iter().try_for_each(|hold| hold.set(1, size.bytes))?;
         pin.options.shard_size = complete_bytes(size);
         Ok((size, hold))
     }
 
-    /// Reserves the room for a request. Returns what is known of the size of its content.
+    /// Reserves the bytes of a request. Returns what is known of the size of its content.
     async fn reserve(&self, cid: Cid, purpose: Purpose, size: Size) -> Result<(Size, Option<Hold>), ClusterError> {
         let requests = self.cluster.stored_requests(cid).await?;
         let (rights, known) =
@@ -111,15 +120,9 @@ impl TenantView {
         let size =
             if known.is_complete { known } else { size.max(known).max(self.size_in_cluster(cid, &requests).await?) };
 
-        let hold = rights
-            .filter(has_quota)
-            .map(|rights| self.cluster.ledger.hold(&self.owner, rights, Some(cid)))
-            .transpose()?;
-        let (pins, bytes) = match requests.by_owner.contains_key(&self.owner) {
-            true => (0, size.bytes.saturating_sub(known.bytes)),
-            false => (1, size.bytes),
-        };
-        hold.iter().try_for_each(|hold| hold.set(pins, bytes))?;
+        let hold = |rights| blocking(|| self.cluster.ledger.hold(&self.owner, rights, Some(cid)));
+        let hold = rights.filter(has_quota).map(hold).transpose()?;
+        hold.iter().try_for_each(|hold| hold.set(0, size.bytes))?;
         Ok((size, hold))
     }
 
@@ -159,7 +162,7 @@ impl TenantView {
     async fn log_held(
         &self,
         size: Size,
-        hold: Option<Hold>,
+        hold: impl Send + 'static,
         log: BoxFuture<'static, Result<Pin, ClusterError>>,
     ) -> Result<Pin, ClusterError> {
         let (this, (answer, answered)) = (self.clone(), oneshot::channel());
@@ -213,6 +216,10 @@ impl CountedUpload {
 impl Upload for CountedUpload {
     fn count(&self, bytes: u64) -> Result<(), ClusterError> {
         self.reserve(1, |before| before + bytes)
+    }
+
+    fn count_roots(&self, bytes: u64) -> Result<(), ClusterError> {
+        self.reserve(1, |_| bytes)
     }
 
     async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError> {
