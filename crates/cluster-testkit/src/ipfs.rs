@@ -443,6 +443,9 @@ impl IpfsConnector for FakeConnector {
     async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
         let mut world = self.world();
         world.calls.push(format!("pin_stored {}", pin.cid));
+        if world.has_only_roots {
+            return Err(ConnectorError::NotFound("a block is not stored".into()));
+        }
         if pin.max_depth != 0 && world.has_whole(&pin.cid) {
             world.pins.insert(pin.cid, IpfsPinStatus::Recursive);
         }

@@ -114,23 +114,24 @@ impl BlockAdder {
             entries.connector = Some(&*self.connector);
             let roots = entries.read(parts).await;
             let absent = std::mem::take(&mut entries.absent_roots);
-            let is_complete = entries.is_complete;
+            let complete = std::mem::take(&mut entries.complete_roots);
             drop(entries);
-            (destinations, roots.map(|roots| (roots, absent, is_complete)))
+            (destinations, roots.map(|roots| (roots, absent, complete)))
         };
-        let (roots, absent, is_complete) = ingest.store(&peers, produce).await?;
+        let (roots, absent, complete) = ingest.store(&peers, produce).await?;
         if params.no_pin {
             return Ok(());
         }
         quota.iter().try_for_each(QuotaCounter::count_shared)?;
         for root in &roots {
             let origin = match params.format {
-                AddFormat::Car => Origin::CarFiles { has_root: !absent.contains(root), is_complete },
+                AddFormat::Car if complete.contains(root) => Origin::Files,
+                AddFormat::Car => Origin::PartialCar { has_root: !absent.contains(root), has_quota: quota.is_some() },
                 _ => Origin::Files,
             };
             let pin = pin_of(&params, *root, &allocations);
             let logged = match &quota {
-                Some(quota) => quota.pin(pin, roots.len()).await?,
+                Some(quota) => quota.pin(pin).await?,
                 None => ingest.log(self.owner(), pin, Purpose::Upload).await?,
             };
             ingest.protect(&logged, origin).await?;

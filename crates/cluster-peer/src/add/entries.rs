@@ -13,6 +13,7 @@ use cluster_component::component::{Part, PartKind};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::tasks::TaskScope;
+use cluster_types::account::Size;
 use cluster_types::{AddFormat, AddParams, Added, Cid, PeerId, Timestamp};
 use dag::file::Options;
 use dag::options::Chunker;
@@ -62,8 +63,8 @@ pub(super) struct Entries<'a> {
     pub(super) connector: Option<&'a dyn IpfsConnector>,
     /// The roots of CAR files whose blocks were not in them.
     pub(super) absent_roots: Vec<Cid>,
-    /// Whether CAR files are known to have had every block that they link to.
-    pub(super) is_complete: bool,
+    /// Those of which they had every block.
+    pub(super) complete_roots: Vec<Cid>,
     sink: Sink<'a>,
     lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
     tasks: &'a TaskScope,
@@ -86,7 +87,7 @@ impl<'a> Entries<'a> {
             quota: None,
             connector: None,
             absent_roots: Vec::new(),
-            is_complete: false,
+            complete_roots: Vec::new(),
             sink,
             lines,
             tasks,
@@ -306,7 +307,9 @@ impl<'a> Entries<'a> {
     }
 
     fn root(&mut self, root: Entry) -> Cid {
-        self.quota.iter_mut().for_each(|quota| quota.note_root(root));
+        self.quota
+            .iter_mut()
+            .for_each(|quota| quota.note_root(Cid(root.cid), Size { is_complete: true, bytes: root.tsize }));
         Cid(root.cid)
     }
 

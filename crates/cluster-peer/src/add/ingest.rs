@@ -24,10 +24,10 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_s
 /// Where stored blocks come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// An add has made all blocks of the pin.
+    /// An add has made or received all blocks of the pin.
     Files,
-    /// A CAR file can lack blocks, which the trackers then fetch.
-    CarFiles { has_root: bool, is_complete: bool },
+    /// CAR files have lacked blocks of the pin, which the trackers then fetch. Only a tracker holds the rest to a quota.
+    PartialCar { has_root: bool, has_quota: bool },
     /// A restore has found all blocks of the pin.
     Backup,
 }
@@ -179,14 +179,9 @@ pub(super) async fn protect(
     let mut is_left_to_tracker = false;
     for peer in peers {
         let target = if peer == rpc.me() { Target::Local } else { Target::Peer(peer) };
-        if let Origin::CarFiles { has_root, is_complete } = origin
-            && let Err(error) = rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await
-            && !(is_complete && error.is_unknown_call())
+        if let Origin::PartialCar { has_root, has_quota } = origin
+            && (has_quota || rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await.is_err())
         {
-            if is_complete {
-                failure = Some((peer, error));
-                continue;
-            }
             // The trackers fetch what the file lacked. But if the root is gone too, the upload was collected.
             let root = Pin {
                 max_depth: 0,

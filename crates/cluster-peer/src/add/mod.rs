@@ -3,6 +3,7 @@
 pub mod adder;
 
 mod car;
+mod car_links;
 mod coverage;
 mod cutter;
 mod destinations;

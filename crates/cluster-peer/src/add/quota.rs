@@ -7,7 +7,6 @@ use cluster_component::rpc::{Accounts, Rpc, Target};
 use cluster_types::account::Size;
 use cluster_types::{AddParams, Cid, Pin};
 use dag::links::short;
-use dag::tree::Entry;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -21,8 +20,8 @@ pub(super) struct QuotaCounter {
     /// The blocks that were counted. Without memory for more, a block counts each time.
     seen: HashSet<u128>,
     memory: Allowance,
-    /// The sizes of the roots that were built here.
-    sizes: BTreeMap<Cid, u64>,
+    /// The sizes of the roots.
+    sizes: BTreeMap<Cid, Size>,
 }
 
 impl QuotaCounter {
@@ -51,21 +50,18 @@ impl QuotaCounter {
         self.upload.count(block.data.len() as u64)
     }
 
-    /// The size of the first root is exact. That of a later one can be too large until the cluster has recorded it.
-    pub(super) fn note_root(&mut self, root: Entry) {
-        self.sizes.entry(Cid(root.cid)).or_insert(root.tsize.min(self.bytes));
+    /// `size` counts repeated blocks each time. If there are several roots, it can be too large until the cluster has recorded it.
+    pub(super) fn note_root(&mut self, root: Cid, size: Size) {
+        self.sizes.entry(root).or_insert(Size { bytes: size.bytes.min(self.bytes), ..size });
     }
 
-    /// Call this before the first pin. Blocks that roots have in common count for each of them.
+    /// Call this before the first pin. Blocks that roots have in common count for each of them, and those of no root for none.
     pub(super) fn count_shared(&self) -> Result<(), ClusterError> {
-        self.upload.count(self.sizes.values().sum::<u64>().saturating_sub(self.bytes))
+        self.upload.count_roots(self.sizes.values().map(|size| size.bytes).sum())
     }
 
-    /// Pins one of so many roots. Those of CAR files share the bytes until their holders have measured them.
-    pub(super) async fn pin(&self, pin: Pin, roots: usize) -> Result<Pin, ClusterError> {
-        let built = self.sizes.get(&pin.cid).copied();
-        self.upload
-            .pin(pin, Size { is_complete: built.is_some(), bytes: built.unwrap_or(self.bytes / roots as u64) })
-            .await
+    pub(super) async fn pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        let size = self.sizes.get(&pin.cid).copied().unwrap_or_default();
+        self.upload.pin(pin, size).await
     }
 }

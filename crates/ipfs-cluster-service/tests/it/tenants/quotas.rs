@@ -1,12 +1,13 @@
 //! Quotas of pins and of bytes.
 
-use super::{Member, becomes, call, cluster, form, use_kubo};
+use super::{Member, becomes, call, cluster, form, text, use_kubo};
 use crate::crdt_cluster::ALONE;
 use crate::peer::{CtlRun, service};
 use crate::pins::cid;
 use crate::tree;
 use cluster_testkit::RealKubo;
-use serde_json::json;
+use cluster_types::Cid;
+use serde_json::{Value, json};
 
 #[test]
 fn proc_concurrent_requests_at_one_peer_fill_a_quota_exactly() {
@@ -35,6 +36,54 @@ fn proc_concurrent_requests_at_one_peer_fill_a_quota_exactly() {
     assert!(refused.status == 409 && refused.text().contains("INSUFFICIENT_FUNDS"), "{}", refused.text());
     member.ask(&bob, &format!("DELETE /pins/{}", member.cids(&bob)[0])).one();
     member.ask(&bob, &format!("POST /pins/{}", cid(251))).one();
+}
+
+#[test]
+fn proc_a_tenant_with_no_pin_left_can_replace_one_but_not_keep_both() {
+    let [member] = cluster("crdt");
+    let [_, ann, _] = member.add_team();
+    member.set_user("ann", &json!({"quota_pins": 1}));
+    let [first, second, third] = [1, 2, 3].map(|number| cid(number).to_string());
+    let pin = |path: &str, cid: &str| call(member.service, &ann, path, json!({"cid": cid}).to_string());
+    let made: Value = serde_json::from_slice(&pin("POST /pins", &first).body).unwrap();
+
+    assert_eq!(pin(&format!("POST /pins/{}", text(&made["requestid"])), &second).status, 202);
+    let both = call(member.proxy, &ann, &format!("POST /api/v0/pin/update?arg={second}&arg={third}&unpin=false"), "");
+
+    assert!(both.text().contains("1 of 1 pins"), "{}", both.text());
+    assert_eq!(member.cids(&ann), [second]);
+}
+
+#[test]
+fn proc_each_root_of_a_car_file_counts_with_all_its_blocks() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let member = Member::start(&[], &[], |file| use_kubo(file, Some(&kubo)));
+    let [ada, ann, _] = member.add_team();
+    member.set_user("ann", &json!({"quota_bytes": 15_000}));
+    let leaf = |seed| {
+        let data = tree::bytes(seed, 10_000);
+        let cid: Cid = member.upload(&ada, "no-pin=true&raw-leaves=true", &data).parse().unwrap();
+        dag::Block { cid: *cid, data: data.into() }
+    };
+    let [common, other] = [1, 2].map(leaf);
+    let [once, twice, partial] = [&[common.cid][..], &[common.cid; 2], &[common.cid, other.cid]].map(dag::shard::node);
+    let add = |files: &[&[&dag::Block]]| {
+        let mut body = Vec::new();
+        for blocks in files {
+            body.extend(b"--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"f\"\r\n\r\n");
+            body.extend(dag::car::header(&blocks[0].cid));
+            body.extend(blocks.iter().flat_map(|block| dag::car::section(&block.cid, &block.data)));
+            body.extend(b"\r\n");
+        }
+        body.extend(b"--b--\r\n");
+        call(member.rest, &ann, "POST /add?format=car&stream-channels=false", body).status
+    };
+
+    assert_eq!(add(&[&[&once, &common], &[&twice]]), 409);
+    assert_eq!(member.usage(&ann), json!([0, 0]));
+
+    assert_eq!(add(&[&[&partial]]), 200);
+    becomes(|| member.statuses(&ann, &partial.cid.to_string()), ["pin_error"]);
 }
 
 /// `source` has the content without a pin, and `holder` gets the pins.
