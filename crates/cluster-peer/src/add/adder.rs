@@ -8,6 +8,7 @@
 //! Nothing is pinned before all blocks are stored, except shards: each is pinned once it is stored, and unpinned if the
 //! add fails. If an add ends early for any reason, the garbage collection of the daemons removes its blocks.
 
+use super::dags::Dags;
 use super::entries::{Entries, Sink, gone};
 use super::ingest::{BlockIngest, Origin};
 use super::quota::QuotaCounter;
@@ -110,6 +111,7 @@ impl BlockAdder {
             let mut destinations = destinations;
             let sink = Sink::Whole(&mut destinations, &allocations);
             let mut entries = Entries::new(&params, (options, form), sink, &lines, &self.tasks);
+            entries.dags = (quota.is_some() || params.format == AddFormat::Car).then(Dags::default);
             entries.quota = quota.as_mut();
             entries.connector = Some(&*self.connector);
             let roots = entries.read(parts).await;

@@ -1,11 +1,11 @@
 //! Adds CAR files: their blocks are stored as they are, and their roots are pinned.
 
-use super::car_links::CarLinks;
 use super::coverage::Coverage;
 use super::entries::Entries;
 use bytes::Bytes;
 use cluster_component::component::{Part, PartKind};
 use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
 use cluster_types::Cid;
 use dag::car::read::{CarError, Item, Reader};
 use dag::pb::{Node, UnixFs};
@@ -20,12 +20,6 @@ const ROOTS_MAX: usize = 1_000;
 /// directory.)
 const ONE_ROOT: &str = "add without shard=true, or add each root separately";
 
-/// What is found out about the blocks. A sharded add needs less memory for each, because it has one root, which must be complete.
-enum Links {
-    Sharded(Coverage),
-    Whole(CarLinks),
-}
-
 impl Entries<'_> {
     /// Reads all CAR files, and returns their roots. Blocks that are not in the file are fetched when the root is
     /// pinned, unless the add is sharded: that needs them all.
@@ -34,8 +28,7 @@ impl Entries<'_> {
         mut parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let mut roots = Vec::new();
-        let mut links =
-            if self.is_sharded() { Links::Sharded(Coverage::default()) } else { Links::Whole(CarLinks::default()) };
+        let mut coverage = self.is_sharded().then(Coverage::default);
         while let Some(part) = parts.next().await {
             let part = part?;
             super::entries::check_path(&part.path)?;
@@ -43,11 +36,11 @@ impl Entries<'_> {
                 return Err(ClusterError::Body("expected CAR file is not of type file".into()));
             };
             self.check_roots(roots.len() + 1, ONE_ROOT)?;
-            roots.extend(self.car(&part.path, bytes, &mut links).await?);
+            roots.extend(self.car(&part.path, bytes, &mut coverage).await?);
         }
-        if let Links::Whole(links) = &mut links {
+        if let Some(dags) = &mut self.dags {
             for root in &roots {
-                let size = links.size_of(root);
+                let size = blocking(|| dags.size_of(root));
                 self.complete_roots.extend(size.is_complete.then_some(*root));
                 self.quota.iter_mut().for_each(|quota| quota.note_root(*root, size));
             }
@@ -59,7 +52,7 @@ impl Entries<'_> {
         &mut self,
         name: &str,
         mut file: BoxStream<'static, Result<Bytes, ClusterError>>,
-        links: &mut Links,
+        coverage: &mut Option<Coverage>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let wrong = |error: CarError| ClusterError::Body(error.to_string());
         // The roots in order, and for each root that is a file its size, if it is known.
@@ -86,9 +79,8 @@ impl Entries<'_> {
             for block in blocks.iter().filter(|block| roots.contains(&block.cid)) {
                 sizes.insert(block.cid, file_size(block));
             }
-            match links {
-                Links::Sharded(coverage) => blocks.iter().try_for_each(|block| coverage.receive(block))?,
-                Links::Whole(links) => blocks.iter().for_each(|block| links.receive(&Cid(block.cid), &block.data)),
+            if let Some(coverage) = coverage {
+                blocks.iter().try_for_each(|block| coverage.receive(block))?;
             }
             bytes += blocks.iter().map(|block| block.data.len() as u64).sum::<u64>();
             self.send(blocks).await?;
@@ -98,7 +90,7 @@ impl Entries<'_> {
             return Err(ClusterError::Body("empty car, no roots".into()));
         }
         self.count_roots(roots.len())?;
-        if let Links::Sharded(coverage) = links {
+        if let Some(coverage) = coverage {
             roots.iter().try_for_each(|root| coverage.want(Cid(*root)))?;
             coverage.check()?;
         }

@@ -2,6 +2,7 @@
 //! sends the client a line for each entry that is done.
 
 use super::cutter::{Cutter, threads};
+use super::dags::Dags;
 use super::destinations::Destinations;
 use super::quota::QuotaCounter;
 use super::scratch::Room;
@@ -12,7 +13,7 @@ use cluster_component::component::IpfsConnector;
 use cluster_component::component::{Part, PartKind};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
-use cluster_component::tasks::TaskScope;
+use cluster_component::tasks::{TaskScope, blocking};
 use cluster_types::account::Size;
 use cluster_types::{AddFormat, AddParams, Added, Cid, PeerId, Timestamp};
 use dag::file::Options;
@@ -59,6 +60,8 @@ pub(super) struct Entries<'a> {
     options: Options,
     form: Form,
     pub(super) quota: Option<&'a mut QuotaCounter>,
+    /// For a quota, and for CAR files that are not sharded.
+    pub(super) dags: Option<Dags>,
     /// Its denylists apply, wherever the blocks go.
     pub(super) connector: Option<&'a dyn IpfsConnector>,
     /// The roots of CAR files whose blocks were not in them.
@@ -85,6 +88,7 @@ impl<'a> Entries<'a> {
             options,
             form,
             quota: None,
+            dags: None,
             connector: None,
             absent_roots: Vec::new(),
             complete_roots: Vec::new(),
@@ -250,7 +254,9 @@ impl<'a> Entries<'a> {
 
     pub(super) async fn send(&mut self, blocks: impl IntoIterator<Item = dag::Block>) -> Result<(), ClusterError> {
         for block in blocks {
-            self.quota.iter_mut().try_for_each(|quota| quota.count(&block))?;
+            if self.dags.as_mut().is_some_and(|dags| dags.receive(&block)) {
+                self.quota.iter_mut().try_for_each(|quota| quota.count(block.data.len() as u64))?;
+            }
             self.connector.iter().try_for_each(|connector| connector.check_allowed(&Cid(block.cid)))?;
             let block = Block::verified(Cid(block.cid), block.data);
             let line = match &mut self.sink {
@@ -307,9 +313,12 @@ impl<'a> Entries<'a> {
     }
 
     fn root(&mut self, root: Entry) -> Cid {
-        self.quota
-            .iter_mut()
-            .for_each(|quota| quota.note_root(Cid(root.cid), Size { is_complete: true, bytes: root.tsize }));
+        if let Some((quota, dags)) = self.quota.as_mut().zip(self.dags.as_mut()) {
+            let walked = blocking(|| dags.size_of(&Cid(root.cid)));
+            // Without memory for the links, repeated blocks count each time, until the cluster has recorded the size.
+            let bytes = if walked.is_complete { walked.bytes } else { root.tsize };
+            quota.note_root(Cid(root.cid), Size { is_complete: true, bytes });
+        }
         Cid(root.cid)
     }
 

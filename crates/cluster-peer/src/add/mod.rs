@@ -3,9 +3,9 @@
 pub mod adder;
 
 mod car;
-mod car_links;
 mod coverage;
 mod cutter;
+mod dags;
 mod destinations;
 mod entries;
 mod ingest;

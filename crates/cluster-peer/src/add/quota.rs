@@ -1,25 +1,17 @@
 //! Counts the upload of a tenant for their quota.
 
-use cluster_component::allowance::Allowance;
 use cluster_component::component::Upload;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{Accounts, Rpc, Target};
 use cluster_types::account::Size;
 use cluster_types::{AddParams, Cid, Pin};
-use dag::links::short;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The memory for a block that was counted.
-const SEEN_BYTES: usize = 40;
 
 pub(super) struct QuotaCounter {
     upload: Arc<dyn Upload>,
     /// The size of the distinct blocks.
     bytes: u64,
-    /// The blocks that were counted. Without memory for more, a block counts each time.
-    seen: HashSet<u128>,
-    memory: Allowance,
     /// The sizes of the roots.
     sizes: BTreeMap<Cid, Size>,
 }
@@ -31,26 +23,15 @@ impl QuotaCounter {
             return Err(ClusterError::NotForTenants("add content in shards, or without pinning it"));
         }
         let upload = rpc.call::<Accounts::Upload>(Target::Local, ()).await?;
-        Ok(upload.map(|upload| Self {
-            upload,
-            bytes: 0,
-            seen: HashSet::new(),
-            memory: Allowance::default(),
-            sizes: BTreeMap::new(),
-        }))
+        Ok(upload.map(|upload| Self { upload, bytes: 0, sizes: BTreeMap::new() }))
     }
 
-    pub(super) fn count(&mut self, block: &dag::Block) -> Result<(), ClusterError> {
-        let key = short(&block.cid);
-        if self.seen.contains(&key) {
-            return Ok(());
-        }
-        self.seen.extend(self.memory.try_take(SEEN_BYTES).then_some(key));
-        self.bytes += block.data.len() as u64;
-        self.upload.count(block.data.len() as u64)
+    /// Counts a block that has not come before.
+    pub(super) fn count(&mut self, bytes: u64) -> Result<(), ClusterError> {
+        self.bytes += bytes;
+        self.upload.count(bytes)
     }
 
-    /// `size` counts repeated blocks each time. If there are several roots, it can be too large until the cluster has recorded it.
     pub(super) fn note_root(&mut self, root: Cid, size: Size) {
         self.sizes.entry(root).or_insert(Size { bytes: size.bytes.min(self.bytes), ..size });
     }
