@@ -112,6 +112,11 @@ impl IpfsHttp {
                          can look like garbage: repair it with `ipfs-cluster-ctl verify --all`, or unpin it"
                     )))
                 }
+                // The daemon's collection would not end without its disk.
+                Ok(Stored::Missing) if is_pinned && cid == root => match self.disk_warning().await? {
+                    Some(warning) => Err(ConnectorError::Refused(format!("nothing was collected, because {warning}"))),
+                    None => Ok(Stored::Missing),
+                },
                 Ok(Stored::Hidden) => Err(ConnectorError::Refused(format!(
                     "nothing was collected, because damage would make good blocks look like garbage, and {HIDDEN}"
                 ))),
