@@ -9,7 +9,7 @@ use crate::fetch::unwalkable;
 use crate::listing::each_pin;
 use crate::marker;
 use crate::pins::{Held, Pins};
-use crate::store::{BlockError, Blockstore};
+use crate::store::{BlockError, Blockstore, DiskState};
 use bytes::Bytes;
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_types::store::Datastore;
@@ -68,6 +68,15 @@ impl Repository {
         }
         marker::forget_folder(&store).map_err(|error| failed(error.to_string()))?;
         let rebuilt = Self::open_with(config, folder, store, Accept::AnyBlocks)?;
+        if let Some((disk, reason)) = rebuilt.store.disk_states().into_iter().find_map(|(disk, state)| match state {
+            DiskState::Lost(reason) => Some((disk, reason)),
+            _ => None,
+        }) {
+            return Err(failed(format!(
+                "the index lacks the blocks of the disk {disk}, which cannot be used ({reason}): repair it, or copy it to one \
+                 that can be written, and rebuild again. No block was removed"
+            )));
+        }
         rebuilt.store.begin_generations().map_err(|error| failed(error.to_string()))?;
         Ok(rebuilt)
     }

@@ -143,7 +143,7 @@ impl Blockstore {
             let Some(former) = disk.generation.lock().take() else { continue };
             match self.advance_generation(disk) {
                 Ok(()) => self.index.set_generation(&former.id, u64::MAX)?,
-                // It is read-only, and keeps its state.
+                // It cannot be written, and keeps its state.
                 Err(_) => *disk.generation.lock() = Some(former),
             }
         }
@@ -172,7 +172,7 @@ impl Blockstore {
         let failed = |error| BlockError::io(&path, &error);
         disk.check_marker();
         if disk.is_lost() {
-            return Ok(());
+            return Err(BlockError::Io("the disk has failed".into()));
         }
         let last = disk.generation.lock().clone().map_or_else(Generation::first, Ok).map_err(failed)?;
         let next = Generation { number: last.number.saturating_add(1), ..last };
