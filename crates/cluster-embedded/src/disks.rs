@@ -262,7 +262,8 @@ impl Node {
                 sleep(&*self.clock, EMPTIED_AGAIN).await;
                 continue;
             }
-            let mut failure = None;
+            // Files that an emptied disk still has can count again.
+            let mut failure = self.blocking(Self::note_emptied).await.err();
             for number in segments {
                 // A segment that cannot be read must not hold up the others.
                 failure = self.blocking(move |node| node.store.move_segment(number)).await.err().or(failure);
@@ -283,12 +284,13 @@ impl Node {
 
     fn note_emptied(&self) -> Result<(), BlockError> {
         let states = self.store.disk_states();
-        let is_empty = |path: &str| {
-            states.iter().any(|(disk, state)| Path::new(disk) == Path::new(path) && *state == DiskState::Emptying(0))
-        };
         let mut batch = Batch::new();
-        for disk in self.config.disks.iter().filter(|disk| is_empty(&disk.path)) {
-            batch.put(Table::BlockMeta, key_of(&disk.path), EMPTIED);
+        for DiskConfig { path, .. } in &self.config.disks {
+            if let Some((_, DiskState::Emptying(left))) =
+                states.iter().find(|(disk, _)| Path::new(disk) == Path::new(path))
+            {
+                batch.put(Table::BlockMeta, key_of(path), if *left == 0 { EMPTIED } else { &[] });
+            }
         }
         self.own.datastore.write(batch)?;
         Ok(self.own.datastore.sync()?)

@@ -134,7 +134,12 @@ impl Blockstore {
             |number, _| with_garbage.contains(&number).then(|| live_bytes.get(&number).copied().unwrap_or(0));
         let compacted = self.compact(if_any_garbage, &live, &mut failures);
         self.advance_generations();
-        match compacted.err().map(|error| error.to_string()).or(failures.pop()) {
+        let left = self.disk_with_left_files()?.map(|disk| {
+            format!(
+                "{disk} was emptied, but its files could not be removed (wipe it, and remove it from the configuration)"
+            )
+        });
+        match compacted.err().map(|error| error.to_string()).or(failures.pop()).or(left) {
             Some(error) => Err(BlockError::Busy(format!(
                 "the blocks are removed, but their bytes can still be on the disk: {error}"
             ))),

@@ -138,6 +138,19 @@ impl Disk {
             && known.map_or(Ok(true), |known| known.has_lasted(self))?)
     }
 
+    /// Notices a read-only file system before a write goes there. A disk that is emptied needs none.
+    fn check_writable(&self) {
+        if self.is_emptied || self.fault().is_some() || self.marker.lock().is_none() {
+            return;
+        }
+        let folder = self.segments.clone();
+        let access = self.calls.quick(move || Ok(rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)?));
+        if matches!(unless_read_only(access), Ok(false)) {
+            tracing::error!(disk = %self.name(), "a disk is read-only: new blocks go to the others");
+            self.fault.lock().get_or_insert(Fault::Unwritable("it is read-only".into()));
+        }
+    }
+
     /// Ends a fault of writes if a file can be written again.
     fn probe(&self) {
         let path = self.segments.join(PROBE);
@@ -218,6 +231,7 @@ impl Disks {
     pub(super) fn check(&self) {
         for disk in &self.all {
             disk.check_marker();
+            disk.check_writable();
             disk.probe();
         }
     }

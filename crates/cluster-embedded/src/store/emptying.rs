@@ -37,6 +37,18 @@ impl Blockstore {
         states.collect()
     }
 
+    /// The name of a disk on which moved segments have left their files.
+    pub(super) fn disk_with_left_files(&self) -> Result<Option<String>, BlockError> {
+        for disk in &self.disks.all {
+            if let Some(id) = disk.id()
+                && !self.index.left_lengths(&id)?.is_empty()
+            {
+                return Ok(Some(disk.name().to_string()));
+            }
+        }
+        Ok(None)
+    }
+
     /// The segments that must move.
     pub(crate) fn segments_to_move(&self) -> Vec<u32> {
         let must_move = |number: &u32| self.disks.of(*number).is_emptied && !self.disks.of(*number).is_lost();

@@ -188,6 +188,8 @@ fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, Blo
                         new = number;
                         index.set_lengths([(number, 0)])?;
                     }
+                    // A move has copied it before the other disk became read-only too.
+                    Ok(false) if sizes.get(&number) == Some(&size) => continue,
                     Ok(false) => disks.all[at].lose(format!("it is read-only, and {NUMBER_IN_USE}")),
                     Err(error) if at == 0 => return Err(error),
                     Err(error) => disks.all[at].lose(error.to_string()),

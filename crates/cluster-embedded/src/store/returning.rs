@@ -68,6 +68,8 @@ impl Blockstore {
                 let new = lock(&self.log).take_number_above(last);
                 if renumber(disk, number, new)? {
                     number = new;
+                } else if lock(&self.log).sizes().get(&number) == Some(&size) {
+                    continue;
                 } else if !is_free {
                     return Err(BlockError::Io(format!(
                         "the disk is read-only, and {NUMBER_IN_USE}: restart the peer"

@@ -62,6 +62,7 @@ async fn blocks_without_rows_and_an_incomplete_end_do_not_cost_the_disk() {
     let made = reopen_with(config, folder, store);
 
     assert_eq!(missing(&made, 3).await, [0; 0]);
+    until(&made, async || warnings(&made).await.contains("gets no new blocks")).await;
 }
 
 #[tokio::test]
@@ -95,9 +96,45 @@ async fn the_files_of_an_emptied_disk_count_again_only_if_their_copies_are_lost(
 
     let made = restarted(made, config.clone()).await;
     assert!(warnings(&made).await.contains("is empty"));
+    let purged = made.node.purge(vec![block(9).cid]).await;
+    assert!(purged.as_ref().is_err_and(|error| error.to_string().contains("wipe it")), "{purged:?}");
 
     let (folder, store) = stopped(made).await;
     segments(folder.path()).into_iter().for_each(|file| fs::remove_file(file).expect("removed"));
     let made = reopen_with(config, folder, store);
     until(&made, async || missing(&made, 4).await.is_empty()).await;
+}
+
+#[tokio::test]
+async fn two_disks_with_the_same_segment_are_both_read_and_named() {
+    if !can_mount() {
+        return;
+    }
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let (folder, store) = stopped(filled(config.clone(), 8).await).await;
+    let twin = segments(&shelf.disk(0)).into_iter().min().expect("a segment");
+    fs::copy(&twin, shelf.disk(1).join("segments").join(twin.file_name().expect("a name"))).expect("copied");
+    let _read_only = [0, 1].map(|disk| ReadOnly::new(shelf.disk(disk)));
+
+    let made = reopen_with(config, folder, store);
+
+    assert_eq!(missing(&made, 8).await, [0; 0]);
+    until(&made, async || warnings(&made).await.matches("gets no new blocks").count() == 2).await;
+}
+
+#[tokio::test]
+async fn a_rebuild_that_cannot_take_over_a_disk_fails() {
+    if !can_mount() {
+        return;
+    }
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    stopped(filled(config.clone(), 2).await).await;
+    let _read_only = ReadOnly::new(shelf.disk(0));
+    let folder = tempfile::tempdir().expect("a folder");
+
+    let rebuilt = Repository::rebuild(&config, folder.path(), Arc::new(MemoryStore::new()));
+
+    assert!(rebuilt.is_err_and(|error| error.to_string().contains("lacks the blocks of the disk")));
 }
