@@ -111,10 +111,20 @@ impl Planner {
                 all.filter(|(_, (own, theirs))| own == theirs).map(|(cid, _)| *cid).collect()
             }
             (Some(Ok(_)), Some(Err(error))) if error.is_unknown_call() => {
-                let same_times = self.census.has_pins_of_same_time(peer, cids).await.unwrap_or_default();
-                cids.iter().zip(same_times).filter(|(_, is_same)| *is_same).map(|(cid, _)| *cid).collect()
+                let same = match self.census.has_pins_of_same_time(peer, cids).await {
+                    Err(CopyState::Refuses) => vec![self.shows_same_digest(peer).await; cids.len()],
+                    same => same.unwrap_or_default(),
+                };
+                cids.iter().zip(same).filter(|(_, is_same)| *is_same).map(|(cid, _)| *cid).collect()
             }
             _ => BTreeSet::new(),
         }
+    }
+
+    /// The digest of its whole pinset is all that a member shows to a follower that it does not trust.
+    async fn shows_same_digest(&self, peer: PeerId) -> bool {
+        let asking = self.rpc.call::<Cluster::PinsetReport>(Target::Peer(peer), ());
+        let answer = in_time(&*self.clock, CALL_TIMEOUT, asking).await;
+        matches!(answer, Some(Ok(report)) if self.state.digest() == Ok(report.digest))
     }
 }

@@ -94,6 +94,12 @@ fn sim_clusters_with_raft_heal_and_lose_nothing() {
     check_seeds("CLUSTER_SIM_CLUSTERS", |seed| World::new(seed, Kind::Raft, Planted::Nothing).live());
 }
 
+/// In this world, the pin of such an upload is removed before the follower hears of it.
+#[test]
+fn a_follower_that_nobody_trusts_gives_up_an_upload_that_is_not_its_own() {
+    assert_eq!(World::new(7_567, Kind::Crdt, Planted::Nothing).live(), Ok(()));
+}
+
 /// A failure can be examined only if the same seed always gives the same history.
 #[test]
 fn sim_one_seed_has_one_history() {
