@@ -134,9 +134,7 @@ impl Planner {
                 job.pins += planned.amount().0;
                 job.bytes += planned.amount().1;
             }
-            Some(false) => {
-                job.add_problem(&format!("{} was not moved in time: see `ipfs-cluster-ctl explain`", planned.cid))
-            }
+            Some(false) => job.add_problem(&format!("{} was not moved: see `ipfs-cluster-ctl explain`", planned.cid)),
             None => job.state = JobState::Cancelled,
         };
         job.watch(moves.map(Ok::<_, ClusterError>).boxed(), count).count().await;
@@ -166,11 +164,13 @@ impl Planner {
         (planned, Some(is_moved))
     }
 
-    /// Allocates a pin to its new holders, and waits until they have it, or until it has changed again.
+    /// Allocates a pin to its new holders, and waits until they have it, or until it has changed again. Returns whether
+    /// nothing is left to move: a pin that fails at its new holders returns to the former ones.
     async fn move_copy(&self, planned: &Planned) -> Result<bool, ClusterError> {
         let pin_at =
             |at: &[PeerId]| Ok::<_, ClusterError>(self.state.get(&planned.cid)?.filter(|p| p.allocations == at));
-        let Some(pin) = pin_at(&planned.before)? else { return Ok(true) };
+        let is_unpinned = || Ok(!self.state.contains(&planned.cid)?);
+        let Some(pin) = pin_at(&planned.before)? else { return is_unpinned() };
         self.log_with_majority(vec![(pin, planned.after.clone())]).await?;
         self.consensus.wait_for_sync().await?;
         let (begun, new) = (self.clock.now().mono, planned.new_holders());
@@ -178,8 +178,11 @@ impl Planner {
             sleep(&*self.clock, ASKED_EVERY).await;
             let survey = self.census.take(Question::Details, all_of(&new, &[planned.cid])).await;
             let has_arrived = survey.of(&planned.cid).iter().all(|copy| copy.state.counts(Counting::Readable));
-            if has_arrived || pin_at(&planned.after)?.is_none() {
+            if has_arrived {
                 return Ok(true);
+            }
+            if pin_at(&planned.after)?.is_none() {
+                return is_unpinned();
             }
         }
         Ok(false)
