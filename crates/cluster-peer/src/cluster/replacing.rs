@@ -102,7 +102,7 @@ impl MainCluster {
     async fn replace_or_remove(&self, peer: PeerId, common: &mut CommonPins) -> Result<(), ClusterError> {
         let replaced = self.replaced_anywhere().await?;
         let mut waiting = self.replace(peer, &replaced).await?;
-        let shared = common.check(self.drainer(), &replaced).await?;
+        let shared = common.check(self.drainer(), &replaced, pins_left(&waiting) == 0).await?;
         let pins = pins_left(&waiting) + shared.pins;
         waiting.extend(shared.waiting);
         if pins == 0 {

@@ -52,11 +52,12 @@ impl CommonPins {
     }
 
     /// Asks the others about the next pins, and again about those that were not confirmed. Peers that are
-    /// being `replaced` do not count.
+    /// being `replaced` do not count. `is_rest_done`: the peer waits for nothing else.
     pub(crate) async fn check(
         &mut self,
         drainer: Drainer<'_>,
         replaced: &BTreeSet<PeerId>,
+        is_rest_done: bool,
     ) -> Result<Shared, ClusterError> {
         self.follow_changes();
         let mut shared = Shared::default();
@@ -67,8 +68,48 @@ impl CommonPins {
                 break;
             }
         }
+        if is_rest_done && self.pages.is_none() && self.unconfirmed.is_empty() {
+            shared.waiting = self.look_again(drainer, replaced).await?;
+        }
         shared.pins = self.unconfirmed.len() as u64 + u64::from(self.pages.is_some());
         Ok(shared)
+    }
+
+    /// A confirmation can be days old. So this asks for the status of all pins, and for new confirmations of those that a
+    /// member lacks by now. Returns what these wait for.
+    async fn look_again(
+        &mut self,
+        drainer: Drainer<'_>,
+        replaced: &BTreeSet<PeerId>,
+    ) -> Result<Vec<Waiting>, ClusterError> {
+        let others = Self::others(self.leaving, drainer, replaced).await?;
+        let mut pages = everywhere(&self.state);
+        while let Some(page) = pages.next().await {
+            let cids = Vec::from_iter(page?.into_iter().map(|pin| pin.cid));
+            let tally = drainer.census.take(Question::Status, all_of(&others, &cids)).await;
+            let is_lacking = |cid: &&Cid| {
+                others.is_empty() || tally.of(cid).iter().any(|copy| !copy.state.counts(Counting::Readable))
+            };
+            self.unconfirmed.extend(cids.iter().filter(is_lacking));
+            let waiting = self.ask(drainer, replaced).await?;
+            if !self.unconfirmed.is_empty() {
+                self.pages = Some(pages);
+                return Ok(waiting);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// The members that stay.
+    async fn others(
+        leaving: PeerId,
+        drainer: Drainer<'_>,
+        replaced: &BTreeSet<PeerId>,
+    ) -> Result<Vec<PeerId>, ClusterError> {
+        let draining = drainer.roster.draining();
+        let mut others = Vec::from_iter(drainer.roster.present().await?);
+        others.retain(|peer| *peer != leaving && !draining.contains(peer) && !replaced.contains(peer));
+        Ok(others)
     }
 
     /// Pins that were added since are checked, too.
@@ -106,9 +147,7 @@ impl CommonPins {
         let cids: Vec<Cid> = self.unconfirmed.iter().copied().collect();
         let own = drainer.census.take(Question::Status, all_of([&self.leaving], &cids)).await;
         let connector = (self.leaving == drainer.parts.rpc.me()).then_some(&*drainer.parts.connector);
-        let draining = drainer.roster.draining();
-        let mut others: Vec<PeerId> = drainer.roster.present().await?.into_iter().collect();
-        others.retain(|peer| *peer != self.leaving && !draining.contains(peer) && !replaced.contains(peer));
+        let others = Self::others(self.leaving, drainer, replaced).await?;
         let mut held = Vec::new();
         for (cid, own) in cids.iter().filter_map(|cid| Some((*cid, own.of(cid).first()?))) {
             match may_hold(connector, &cid, own).await {

@@ -74,7 +74,7 @@ impl Drainer<'_> {
             let was_drained = drained_with.take().is_some();
             let now = clock.now().mono;
             let time_left = machine.time_left(now).map(|time| time + OVERTIME);
-            let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common)).await;
+            let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common, was_drained)).await;
             match measured.unwrap_or(Err(ClusterError::NotReady("the peers have not answered in time"))) {
                 Ok(measured) => {
                     record.inspect(|record| record.succeeded());
@@ -133,6 +133,7 @@ impl Drainer<'_> {
         machine: &HandOver,
         now: Duration,
         common: &mut CommonPins,
+        was_drained: bool,
     ) -> Result<Measured, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
         let allocated = self.allocated_here()?;
@@ -142,7 +143,8 @@ impl Drainer<'_> {
             tracker.catch_up().await;
         }
         let surplus = tracker.surplus().await?;
-        let shared = common.check(self, &BTreeSet::new()).await?;
+        let is_rest_done = allocated == 0 && surplus.pins == 0 && !was_drained;
+        let shared = common.check(self, &BTreeSet::new(), is_rest_done).await?;
         let Obstacles { waiting, movable, lacks_peers } =
             if allocated > 0 { self.planner.examine(self.parts.rpc.me()).await? } else { Obstacles::default() };
         let mut measured = Measured {

@@ -231,6 +231,29 @@ fn a_removal_waits_for_a_failed_pin_only_if_the_peer_has_blocks_of_it() {
 }
 
 #[test]
+fn a_removal_waits_for_a_pin_that_the_others_have_lost_since_they_confirmed_it() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    let refuse = |number| cluster.peers[0].daemon.world().unpinnable.insert(cid(number), "no room".into());
+    refuse(2);
+    cluster.pin(0, 1);
+    cluster.pin(0, 2);
+    cluster.run(5);
+    let leaving = cluster.id(1);
+    cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("draining");
+    cluster.run(60);
+
+    refuse(1);
+    cluster.peers[0].daemon.world().pins.remove(&cid(1));
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    cluster.run(60);
+    assert!(!cluster.is_removed(1));
+
+    cluster.peers[0].daemon.world().unpinnable.clear();
+    cluster.run(900);
+    assert!(cluster.is_removed(1));
+}
+
+#[test]
 fn the_only_copies_of_a_stopped_peer_include_pins_that_the_others_should_have_but_lack() {
     for copies in [-1, 3] {
         let mut cluster = Cluster::of(3, &setup(copies, copies));
