@@ -47,12 +47,26 @@ fn proc_a_damaged_block_of_a_kubo_shows_at_all_pins_that_share_it() {
 fn proc_damage_that_aborts_the_collection_of_a_kubo_shows_in_the_status() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (_place, peer) = peer_of(&kubo, "720h");
+    // Its leaves need two levels of links.
+    let cid = pin(&peer, &kubo, &["--chunker=size-100"], &tree::bytes(1, 20_000));
+    fs::remove_file(kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a link"))).expect("removed");
+
+    let run = peer.ctl(&["ipfs", "gc"]);
+
+    assert!(run.code == 1 && run.stderr.contains("verify --all"), "{run:?}");
+    until_damaged(&peer, &cid);
+}
+
+#[test]
+fn proc_a_kubo_that_lacks_the_root_of_a_pin_is_not_asked_to_collect() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
     let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
     fs::remove_file(kubo.file_of(&cid)).expect("removed");
 
     let run = peer.ctl(&["ipfs", "gc"]);
 
-    assert!(run.code == 1 && run.stderr.contains("verify --all"), "{run:?}");
+    assert!(run.code == 1 && run.stdout.contains("check that its disk is mounted"), "{run:?}");
     until_damaged(&peer, &cid);
 }
 
