@@ -10,7 +10,7 @@ use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
 use cluster_core::pinset::requests::{self, next_expiry};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp, WaitReason};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -220,6 +220,12 @@ impl MainCluster {
         let mut actors = self.parts.consensus.peers().await.unwrap_or_default();
         actors.retain(|peer| self.parts.consensus.trusts(peer));
         let ahead = knows_others.then(|| self.clock_ahead(&actors));
+        // Peers of the reference look for expired pins only every few minutes.
+        for wait in self.parts.consensus.history().into_iter().flat_map(|history| history.waits_for) {
+            if wait.reason == WaitReason::EarlierVersion {
+                actors.remove(&wait.peer);
+            }
+        }
         let mut outcome = Ok(Step::Done);
         let mut mine = Vec::new();
         for cid in due {

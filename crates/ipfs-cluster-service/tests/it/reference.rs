@@ -174,7 +174,6 @@ fn proc_a_peer_of_the_reference_confirms_an_expiry_only_of_the_pin_that_it_has()
     });
     let mut peers = [Peer::start_by(theirs(), first.path(), &[], READY), Peer::start(place.path())];
     all_see(&peers, 1);
-    // Each peer ends about half of the pins.
     let [renewed, ending] =
         [0..20, 20..40].map(|numbers| Vec::from_iter(numbers.map(|number| cid(number).to_string())));
     for item in renewed.iter().chain(&ending) {
@@ -188,7 +187,7 @@ fn proc_a_peer_of_the_reference_confirms_an_expiry_only_of_the_pin_that_it_has()
 
     peers[1] = Peer::start(place.path());
 
-    let pins = until(&peers[1], &["pin", "ls"], |pins| ending.iter().any(|item| !pins.contains(item)));
+    let pins = until(&peers[1], &["pin", "ls"], |pins| ending.iter().all(|item| !pins.contains(item)));
     assert!(renewed.iter().all(|item| pins.contains(item)), "{pins}");
 }
 
