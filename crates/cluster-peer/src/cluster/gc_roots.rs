@@ -16,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 
-pub(super) const BEHIND: &str = "a member that does not answer can have restored or renewed a pin: start and connect it, or if its \
-                                 data is lost, remove it with `ipfs-cluster-ctl peers rm`";
+pub(super) const BEHIND: &str = "a member that does not answer, or a Go peer that lists other pins, can have restored or renewed a \
+                                 pin: retry, start and connect it, or if its data is lost, remove it with \
+                                 `ipfs-cluster-ctl peers rm`";
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
