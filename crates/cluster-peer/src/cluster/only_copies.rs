@@ -41,22 +41,21 @@ impl MainCluster {
         let can_keep = is_voter || is_undrained;
         let is_member = is_member || is_undrained;
         let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
-        let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
+        let placements = self.state.placements()?;
         let mut doubts = Vec::from_iter((is_member && self.lacks_pinset()).then(|| UNCOUNTED.to_owned()));
-        if placements.is_empty() && !can_keep {
+        if !can_keep && !placements.keys().any(is_its) {
             return Ok(Loss { only_copies: 0, doubts });
         }
         let mut facts = self.roster.facts_of_present().await?;
         let mut others = self.census.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
         facts.members.retain(|member, _| others.contains(member));
-        let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
+        let mut count = 0;
         let replacements = self.replacements()?;
-        let is_any_away = self.state.placements()?.keys().any(|at| facts.copies(at) == 0);
-        doubts.extend((count == 0 && can_keep && is_any_away).then(|| HOLDERS_AWAY.to_owned()));
+        let is_any_away = placements.keys().any(|at| !is_its(at) && facts.copies(at) == 0);
         let mut is_any_lacking = is_any_away;
         let mut pages = Arc::clone(&self.state).list();
         while let Some(mut page) = pages.try_next().await? {
-            page.retain(|pin| Placement::of(pin).is_some_and(|at| (can_keep || is_its(&at)) && facts.copies(&at) > 0));
+            page.retain(|pin| Placement::of(pin).is_some_and(|at| is_its(&at) || can_keep && facts.copies(&at) > 0));
             let mut page = self.census.lacking_at_first_holder(&facts, page).await;
             is_any_lacking |= !page.is_empty();
             let survey = self.census.survey(&mut others, &Vec::from_iter(page.iter().map(|pin| pin.cid))).await;
@@ -68,6 +67,7 @@ impl MainCluster {
             };
             count += blocking(|| page.iter().filter(can_be_there).count()) as u64;
         }
+        doubts.extend((count == 0 && can_keep && is_any_away).then(|| HOLDERS_AWAY.to_owned()));
         if count == 0 && can_keep && is_any_lacking {
             let text = |pin| format!("pins without a copy, such as {pin}, can need blocks that only it has");
             doubts.extend(self.scattered_at(peer).await?.map(text));

@@ -276,6 +276,25 @@ fn a_check_of_a_pin_for_every_peer_fails_at_a_missing_member() {
 }
 
 #[test]
+fn a_stopped_peer_has_not_the_only_copy_of_a_pin_that_its_former_holder_keeps() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    for peer in &cluster.peers[1..] {
+        peer.daemon.world().unpinnable.insert(cid(1), "no".into());
+    }
+    let former = cluster.id(0);
+    cluster.pin_at(0, 1, former);
+    cluster.run(10);
+    cluster.ask(0, move |c| async move { c.peer_remove(former).await }).expect("draining");
+    cluster.run(20);
+    let stopped = cluster.stored(0, 1).expect("a pin").allocations[0];
+
+    cluster.crash((1..3).find(|number| cluster.id(*number) == stopped).expect("it has moved"));
+
+    let progress = cluster.ask(0, move |c| async move { c.peer_drain(stopped, None).await }).expect("progress");
+    assert_eq!(progress.only_copies, 0);
+}
+
+#[test]
 fn the_only_copies_of_a_stopped_peer_include_one_that_was_moving_but_none_that_has_never_arrived() {
     let mut cluster = Cluster::of(3, &setup(1, 1));
     cluster.peers[..2]
