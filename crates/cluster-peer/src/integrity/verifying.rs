@@ -2,7 +2,7 @@
 //! failed.
 
 use super::Integrity;
-use super::damage::{Reading, describe};
+use super::damage::{NOTICED, Reading, describe};
 use super::{Index, stopped};
 use cluster_component::component::Pace;
 use cluster_component::errors::TrackerError;
@@ -173,6 +173,9 @@ impl Integrity {
         }
         let (pin, row) = self.own_pin_and_row(cid).await?;
         Ok(match row {
+            Some(row) if pin.is_none() && row.is_surplus() && self.is_marked(&cid)? => {
+                report(CheckResult::Damaged, 0, format!("{KEPT_DAMAGED}: {NOTICED}"))
+            }
             // The peer that has named the pin can have got it first.
             _ if pin.is_none() && (is_of_all || self.state.contains(&cid)?) => None,
             Some(row) if row.is_damaged() => {

@@ -4,6 +4,7 @@ use super::*;
 use cluster_testkit::ipfs::COPY_BYTES;
 use cluster_types::copies::PeerCopy;
 use cluster_types::integrity::{CheckResult, ConfirmRequest, DAMAGED};
+use futures::TryStreamExt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 const BOTH: [fn(Parts) -> TrackerComponent; 2] = [on_disk, in_memory];
@@ -432,6 +433,11 @@ async fn a_kept_copy_is_read_by_a_search_for_damage_by_verify_and_when_its_pin_r
         pass(&world, 60).await;
 
         assert!(tracker.status(&cid(0)).await.status.error.contains("is damaged"), "{occasion}");
+        if occasion != "return" {
+            let reports =
+                Arc::clone(&tracker).verify(Vec::new()).expect("it checks").try_concat().await.expect("checked");
+            assert_eq!(Vec::from_iter(reports.iter().map(|report| report.result)), [CheckResult::Damaged]);
+        }
     }
 }
 
