@@ -69,6 +69,13 @@ impl Probe {
         keep_latest(&mut roots.found);
     }
 
+    /// Call this before a pin is removed: one that goes in another way shows that the daemon has lost pins.
+    pub(super) fn forget(&self, cid: &Cid) {
+        let mut roots = self.roots.lock();
+        roots.new.retain(|root| root.cid != *cid);
+        roots.found.retain(|root| root.cid != *cid);
+    }
+
     fn all(&self) -> Vec<Root> {
         let roots = self.roots.lock();
         [&roots.found[..], &roots.new].concat()
@@ -134,6 +141,10 @@ impl IpfsHttp {
                 found.push(root.clone());
             } else if self.held_as(&root.listed, kind(root.is_direct)).await? != IpfsPinStatus::Unpinned {
                 return Ok(Err(root.cid));
+            } else {
+                self.probe.forget(&root.cid);
+                // Behind a proxy, nothing else shows that it has returned empty, or in an older state.
+                self.note_restart();
             }
         }
         Ok(Ok(found))

@@ -428,10 +428,11 @@ impl IpfsConnector for IpfsHttp {
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.refused_checks().await;
         if warnings.is_empty() {
+            let untried = |error| Some(format!("it is not known whether the IPFS daemon can read its disk: {error}"));
+            // First, because it can find that all roots are in doubt.
+            warnings.extend(self.disk_warning().await.unwrap_or_else(untried));
             warnings.extend(self.roots_warning().await);
             warnings.extend(self.denial_warning().await);
-            let untried = |error| Some(format!("it is not known whether the IPFS daemon can read its disk: {error}"));
-            warnings.extend(self.disk_warning().await.unwrap_or_else(untried));
         }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         Ok(warnings)

@@ -250,6 +250,7 @@ impl IpfsHttp {
         }
         // The node of a shard is read first, since garbage collection can remove it as soon as it is not pinned.
         let cover = if may_be_shard(cid) { self.cover_here(cid).await } else { Ok(None) };
+        self.probe.forget(cid);
         let was_pinned = self.remove_pin(&cid.to_string()).await?;
         self.damaged.remove(cid);
         match cover {

@@ -1,7 +1,8 @@
 //! Watches the daemon. One that was restarted has forgotten its connections and its peering list, and may have lost
 //! pins.
 
-use super::IpfsHttp;
+use super::{IdAnswer, IpfsHttp};
+use crate::daemon::Daemon;
 use cluster_component::component::Damage;
 use cluster_component::pins_lost;
 use cluster_component::ports::{in_time, sleep};
@@ -64,17 +65,25 @@ impl IpfsHttp {
         let mut sightings = Sightings { last: Some(Sighting { id, connection: 0 }), ..Sightings::default() };
         loop {
             sleep(&*self.clock, ASK_INTERVAL).await;
-            let answer =
-                daemon.call("id", ASK_TIMEOUT).await.and_then(|answer| Self::read::<super::IdAnswer>("id", &answer));
-            if sightings.is_new(answer.ok().map(|answer| Sighting { id: answer.id, connection: daemon.connections() }))
-            {
-                tracing::info!("the IPFS daemon is back, or was restarted: comparing its pins with the pinset");
-                self.restarts.send_modify(|count| *count += 1);
-                // It may have been upgraded. A scan that is running decides that by itself.
-                if let Ok(mut obstacle) = self.scanning.try_lock() {
-                    *obstacle = None;
-                }
+            let mut is_new = sightings.is_new(sight(&daemon).await);
+            // Only the end of a connection that was used twice shows a restart.
+            if !sightings.was_kept && !sightings.was_away {
+                is_new |= sightings.is_new(sight(&daemon).await);
             }
+            if is_new {
+                self.note_restart();
+            }
+        }
+    }
+
+    pub(super) fn note_restart(&self) {
+        tracing::info!("the IPFS daemon is back, was restarted, or has lost a pin: comparing its pins with the pinset");
+        // At once, because the caller can be a health report.
+        self.are_roots_unknown.send_replace(self.gc_roots.is_some());
+        self.restarts.send_modify(|count| *count += 1);
+        // It may have been upgraded. A scan that is running decides that by itself.
+        if let Ok(mut obstacle) = self.scanning.try_lock() {
+            *obstacle = None;
         }
     }
 
@@ -125,6 +134,11 @@ impl IpfsHttp {
             self.note_losses()
         );
     }
+}
+
+async fn sight(daemon: &Daemon) -> Option<Sighting> {
+    let answer: IdAnswer = IpfsHttp::read("id", &daemon.call("id", ASK_TIMEOUT).await.ok()?).ok()?;
+    Some(Sighting { id: answer.id, connection: daemon.connections() })
 }
 
 #[cfg(test)]

@@ -283,6 +283,24 @@ async fn a_replaced_daemon_is_reported_as_damage() {
 }
 
 #[tokio::test]
+async fn a_health_report_notices_that_a_pin_has_gone_with_its_blocks_unless_this_peer_has_removed_it() {
+    for is_unpinned in [false, true] {
+        let kubo = FakeKubo::start();
+        let (connector, _tasks) = connector(&kubo).await;
+        let (pin, _) = pinned(&connector).await;
+        if is_unpinned {
+            connector.unpin(&pin.cid).await.expect("unpinned");
+        }
+        kubo.world().recursive.clear();
+        kubo.world().lost.insert(pin.cid.to_string());
+
+        connector.warnings().await.expect("asked");
+
+        assert_eq!(connector.damage().next().now_or_never(), (!is_unpinned).then_some(Some(Damage::Unknown)));
+    }
+}
+
+#[tokio::test]
 async fn a_pass_reads_shared_blocks_once_but_does_not_overrule_later_damage() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
