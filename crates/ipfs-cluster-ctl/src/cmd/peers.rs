@@ -6,7 +6,6 @@ use crate::failure::{Doing, Failure};
 use crate::format::{Progress, Show, human};
 use cluster_cli::terminal;
 use cluster_client::{Client, ClientError};
-use cluster_types::rebalance::Rebalance;
 use cluster_types::{DrainProgress, DrainState, PeerId, PingNotes, PingValue};
 use futures::TryStreamExt;
 use std::io::{IsTerminal, Write};
@@ -46,7 +45,7 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
         Peers::Rebalance { stop: true, .. } => client.rebalance_stop().await?.show(*encoding),
         Peers::Rebalance { status: true, .. } => client.rebalance_progress().await?.show(*encoding),
         Peers::Rebalance { detach: true, .. } => client.rebalance(false).await?.show(*encoding),
-        Peers::Rebalance { .. } => rebalance(client).await?.show(*encoding),
+        Peers::Rebalance { .. } => rebalance(client, *encoding).await?,
         Peers::Drain { peer: None, .. } => {
             let peers = draining(client).await?;
             if peers.is_empty() {
@@ -85,8 +84,8 @@ async fn list_with_releases(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Moves copies, and waits until that is done.
-async fn rebalance(client: &Client) -> Result<Rebalance, Failure> {
+/// Moves copies, and waits until that is done. Fails if some have not moved.
+async fn rebalance(client: &Client, encoding: Encoding) -> Result<(), Failure> {
     let (mut report, mut printed) = (client.rebalance(false).await?, None::<Instant>);
     let bar = Progress::of_a_wait();
     while report.running {
@@ -107,7 +106,12 @@ async fn rebalance(client: &Client) -> Result<Rebalance, Failure> {
         report = client.rebalance_progress().await?;
     }
     bar.done();
-    Ok(report)
+    report.show(encoding);
+    // A peer that has restarted meanwhile has no report.
+    if report.started_at.is_none() || report.pins_done < report.pins {
+        return Err(Failure::local("rebalancing", "not all copies have moved: see `ipfs-cluster-ctl jobs`, and retry"));
+    }
+    Ok(())
 }
 
 /// The ID of a peer that is given by its ID or by its name.

@@ -289,7 +289,9 @@ impl Text for Rebalance {
         if self.pins_late > 0 {
             line!(out, "Not complete yet: {}", self.pins_late);
         }
-        for peer in &self.peers {
+        let has_failed = self.started_at.is_some() && !self.running && self.pins_done < self.pins;
+        // The free space is that of the plan.
+        for peer in self.peers.iter().filter(|_| !has_failed) {
             let (before, after) = (human::bytes(peer.free_before), human::bytes(peer.free_after));
             let id = peer.peer.map(|id| id.to_string()).unwrap_or_default();
             line!(out, "  > {id} | {} | Free: {before} before, {after} after", peer.peername);
