@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// For how many roots of sharded content the daemon looks up the shards at a time.
 const ROOTS_AT_ONCE: usize = 64;
 
-const WITHOUT_ROOT: &str =
-    "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed";
+const WITHOUT_ROOT: &str = "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed, or has \
+     another form by now";
 
 /// What has become of it.
 #[derive(Default)]
