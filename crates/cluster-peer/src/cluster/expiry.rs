@@ -10,7 +10,7 @@ use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
 use cluster_core::pinset::requests::{self, next_expiry};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp, WaitReason};
+use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -220,16 +220,12 @@ impl MainCluster {
         let mut actors = self.parts.consensus.peers().await.unwrap_or_default();
         actors.retain(|peer| self.parts.consensus.trusts(peer));
         let ahead = knows_others.then(|| self.clock_ahead(&actors));
-        // Peers of the reference look for expired pins only every few minutes.
-        for wait in self.parts.consensus.history().into_iter().flat_map(|history| history.waits_for) {
-            if wait.reason == WaitReason::EarlierVersion {
-                actors.remove(&wait.peer);
-            }
-        }
+        // A peer of the reference shows no renewal that it has acknowledged while its batch is open. So all wait for the grace.
+        let actors = (!self.roster.has_bridged_members()).then_some(&actors);
         let mut outcome = Ok(Step::Done);
         let mut mine = Vec::new();
         for cid in due {
-            match self.is_mine_to_expire(&cid, &actors, now, ahead) {
+            match self.is_mine_to_expire(&cid, actors, now, ahead) {
                 Some(true) => mine.push(cid),
                 Some(false) => outcome = Ok(Step::Skipped),
                 None => self.examine(expiries, &[cid]),
@@ -266,11 +262,12 @@ impl MainCluster {
     }
 
     /// Whether this peer removes the pin (true) or another one (false); `None` if there is nothing to remove. `ahead`
-    /// is the result of [`clock_ahead`](Self::clock_ahead), if it is known yet.
+    /// is the result of [`clock_ahead`](Self::clock_ahead), if it is known yet. Without `actors`, no peer removes it before the
+    /// [`GRACE`] is over.
     fn is_mine_to_expire(
         &self,
         cid: &Cid,
-        actors: &BTreeSet<PeerId>,
+        actors: Option<&BTreeSet<PeerId>>,
         now: Timestamp,
         ahead: Option<Duration>,
     ) -> Option<bool> {
@@ -282,7 +279,7 @@ impl MainCluster {
             // With CRDT, members are known by their pings, and soon after the start there may be none yet. This peer's
             // clock may also be wrong.
             None if late > GRACE && self.parts.consensus.leadership() == Leadership::EveryPeer => false,
-            _ => is_closest(&self.parts.rpc.me(), actors, cid),
+            _ => actors.is_some_and(|actors| is_closest(&self.parts.rpc.me(), actors, cid)),
         })
     }
 

@@ -21,6 +21,8 @@ struct Votes {
     exact: usize,
     /// Also those that show only the time of their pin.
     all: usize,
+    /// Whether one of the latter has another pin. Its change can take a minute to get here.
+    has_objection: bool,
 }
 
 impl Planner {
@@ -48,7 +50,7 @@ impl Planner {
 
     /// Those of these CIDs for which most members have the same requests as this peer. So it lacks no change of them
     /// that has reached a majority, also if it has just returned from a partition. Members that cannot name their requests
-    /// count only if all agree: they can have a change of any other member, and not show it.
+    /// count only if all agree: they can have a change of any other member, and not show it. Nor are they outvoted.
     pub(crate) async fn confirmed(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
         let own = &self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
         let compare = |theirs: Vec<_>| Vec::from_iter(own.iter().zip(theirs).map(|(own, theirs)| *own == theirs));
@@ -72,9 +74,12 @@ impl Planner {
         let quorum = self.roster.quorum().await?;
         let mut answers: FuturesUnordered<_> = quorum.present.iter().copied().map(ask).collect();
         let mut votes = vec![Votes::default(); cids.len()];
-        let is_confirmed = |votes: &Votes| quorum.is_reached_by(votes.exact) || votes.all == quorum.members.max(1);
+        let is_confirmed = |votes: &Votes| {
+            !votes.has_objection && (quorum.is_reached_by(votes.exact) || votes.all == quorum.members.max(1))
+        };
+        let awaits_all = self.roster.has_bridged_members();
         let mut answered = 0;
-        while !votes.iter().all(is_confirmed)
+        while (awaits_all || !votes.iter().all(is_confirmed))
             && let Some(answer) = answers.next().await
         {
             let Some((is_exact, agreements)) = answer else { continue };
@@ -82,6 +87,7 @@ impl Planner {
             for (votes, agrees) in votes.iter_mut().zip(agreements) {
                 votes.exact += usize::from(agrees && is_exact);
                 votes.all += usize::from(agrees);
+                votes.has_objection |= !agrees && !is_exact;
             }
         }
         if !cids.is_empty() && !quorum.is_reached_by(answered) {

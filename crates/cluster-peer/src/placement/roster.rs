@@ -10,7 +10,7 @@ use cluster_component::ports::Clock;
 use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, Fate, Member, Reach};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
-use cluster_types::{MetricName, PeerId, PingNotes};
+use cluster_types::{MetricName, PeerId, PingNotes, WaitReason};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -263,6 +263,12 @@ impl Roster {
         let is_follower = |text: String| text.contains("follower") && Heard::of(text).notes.follower;
         self.consensus.trusts(peer)
             && !self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
+    }
+
+    /// Whether a peer of the reference is known, present or not.
+    pub(crate) fn has_bridged_members(&self) -> bool {
+        let waits = self.consensus.history().map(|history| history.waits_for).unwrap_or_default();
+        waits.iter().any(|wait| wait.reason == WaitReason::EarlierVersion && self.is_voter(&wait.peer))
     }
 
     pub(crate) async fn quorum(&self) -> Result<Quorum, ClusterError> {

@@ -161,33 +161,61 @@ fn proc_a_direct_pin_at_a_peer_of_the_reference_is_an_error_only_if_its_daemon_l
     assert!(has_error());
 }
 
+/// A peer of the reference and two of ours, with 40 pins that are about to expire.
+struct Expiring {
+    peers: [Peer; 3],
+    ours: [Place; 2],
+    _first: Place,
+    items: Vec<String>,
+    expired_at: Instant,
+}
+
+impl Expiring {
+    /// How long our peers leave an expired pin while the reference is a member.
+    const GRACE: Duration = Duration::from_secs(60);
+
+    fn new(programs: &Path) -> Self {
+        let theirs = || program(programs, "ipfs-cluster-service");
+        let (first, ours) = mixed_places(theirs());
+        // So the reference neither ends a pin itself, nor announces a renewal again in time.
+        first.configure(&[], |file| {
+            file["cluster"]["state_sync_interval"] = "1h".into();
+            file["consensus"]["crdt"]["rebroadcast_interval"] = "1h".into();
+        });
+        let peers = [Peer::start_by(theirs(), first.path(), &[], READY), ours[0].start(), ours[1].start()];
+        all_see(&peers, 2);
+        let items = Vec::from_iter((0..40).map(|number| cid(number).to_string()));
+        for item in &items {
+            assert_eq!(peers[1].ctl(&["pin", "add", "--no-status", "--expire-in", "25s", item]).code, 0);
+        }
+        let expired_at = Instant::now() + Duration::from_secs(25);
+        agree(&peers, 40);
+        Self { peers, ours, _first: first, items, expired_at }
+    }
+
+    /// Nothing shows that a peer has decided against a removal.
+    fn pins_at(&self, after_expiry: Duration) -> usize {
+        std::thread::sleep((self.expired_at + after_expiry).saturating_duration_since(Instant::now()));
+        pinset(&self.peers[1]).len()
+    }
+}
+
 #[test]
-fn proc_a_peer_of_the_reference_confirms_an_expiry_only_of_the_pin_that_it_has() {
+fn proc_a_peer_of_the_reference_delays_an_expiry_and_is_not_outvoted_on_a_pin_that_it_has_renewed() {
     let Some(programs) = programs() else { return };
     let _alone = ALONE.blocking_lock();
-    let theirs = || program(&programs, "ipfs-cluster-service");
-    let (first, [place, _]) = mixed_places(theirs());
-    // So the reference neither ends a pin itself, nor announces the renewal again in time.
-    first.configure(&[], |file| {
-        file["cluster"]["state_sync_interval"] = "1h".into();
-        file["consensus"]["crdt"]["rebroadcast_interval"] = "1h".into();
-    });
-    let mut peers = [Peer::start_by(theirs(), first.path(), &[], READY), Peer::start(place.path())];
-    all_see(&peers, 1);
-    let [renewed, ending] =
-        [0..20, 20..40].map(|numbers| Vec::from_iter(numbers.map(|number| cid(number).to_string())));
-    for item in renewed.iter().chain(&ending) {
-        assert_eq!(peers[1].ctl(&["pin", "add", "--no-status", "--expire-in", "25s", item]).code, 0);
-    }
-    agree(&peers, 40);
-    assert!(peers[1].stop().success());
-    for item in &renewed {
-        assert_eq!(peers[0].ctl(&["pin", "add", "--no-status", item]).code, 0);
+    let mut cluster = Expiring::new(&programs);
+    let (renewed, ending) = cluster.items.split_at(20);
+    assert!(cluster.peers[1..].iter_mut().all(|peer| peer.stop().success()));
+    for item in renewed {
+        assert_eq!(cluster.peers[0].ctl(&["pin", "add", "--no-status", item]).code, 0);
     }
 
-    peers[1] = Peer::start(place.path());
+    cluster.peers[1] = cluster.ours[0].start();
+    cluster.peers[2] = cluster.ours[1].start();
 
-    let pins = until(&peers[1], &["pin", "ls"], |pins| ending.iter().all(|item| !pins.contains(item)));
+    assert_eq!(cluster.pins_at(Expiring::GRACE * 2 / 3), 40);
+    let pins = until(&cluster.peers[1], &["pin", "ls"], |pins| ending.iter().all(|item| !pins.contains(item)));
     assert!(renewed.iter().all(|item| pins.contains(item)), "{pins}");
 }
 
@@ -195,32 +223,17 @@ fn proc_a_peer_of_the_reference_confirms_an_expiry_only_of_the_pin_that_it_has()
 fn proc_a_peer_of_the_reference_confirms_no_expiry_while_a_member_that_can_have_renewed_the_pin_is_down() {
     let Some(programs) = programs() else { return };
     let _alone = ALONE.blocking_lock();
-    let theirs = || program(&programs, "ipfs-cluster-service");
-    let (first, [late, renewing]) = mixed_places(theirs());
-    first.configure(&[], |file| {
-        file["cluster"]["state_sync_interval"] = "1h".into();
-        file["consensus"]["crdt"]["rebroadcast_interval"] = "1h".into();
-    });
-    let mut peers = [Peer::start_by(theirs(), first.path(), &[], READY), late.start(), renewing.start()];
-    all_see(&peers, 2);
-    let items = Vec::from_iter((0..20).map(|number| cid(number).to_string()));
-    for item in &items {
-        assert_eq!(peers[1].ctl(&["pin", "add", "--no-status", "--expire-in", "25s", item]).code, 0);
+    let mut cluster = Expiring::new(&programs);
+    assert!(cluster.peers[1].stop().success());
+    for item in &cluster.items {
+        assert_eq!(cluster.peers[2].ctl(&["pin", "set", "--expire-in", "never", item]).code, 0);
     }
-    let expired_at = Instant::now() + Duration::from_secs(25);
-    agree(&peers, 20);
-    assert!(peers[1].stop().success());
-    for item in &items {
-        assert_eq!(peers[2].ctl(&["pin", "set", "--expire-in", "never", item]).code, 0);
-    }
-    until(&peers[0], &["pin", "ls"], |pins| pins.matches("Exp: ∞").count() == 20);
-    assert!(peers[2].stop().success());
+    until(&cluster.peers[0], &["pin", "ls"], |pins| pins.matches("Exp: ∞").count() == 40);
+    assert!(cluster.peers[2].stop().success());
 
-    peers[1] = late.start();
+    cluster.peers[1] = cluster.ours[0].start();
 
-    // Nothing shows that a peer has decided against a removal.
-    std::thread::sleep(expired_at.saturating_duration_since(Instant::now()) + Duration::from_secs(15));
-    assert_eq!(pinset(&peers[1]).len(), 20);
+    assert_eq!(cluster.pins_at(Expiring::GRACE + Duration::from_secs(15)), 40);
 }
 
 #[test]
