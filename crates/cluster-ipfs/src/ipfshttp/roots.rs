@@ -1,4 +1,4 @@
-//! Looks for the root of each copy of this peer: after each start of the daemon, and then regularly. Kubo does not notice a disk in
+//! Looks for the root of each copy of this peer, also of a kept one: after each start of the daemon, and then regularly. Kubo does not notice a disk in
 //! an older state, and no sample is sure to.
 
 use super::IpfsHttp;
@@ -8,8 +8,9 @@ use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster, PinTracker, Target};
+use cluster_types::copies::CopyState;
 use cluster_types::integrity::ConfirmRequest;
-use cluster_types::{Cid, IpfsPinStatus, TrackerStatus};
+use cluster_types::{Cid, IpfsPinStatus, PinInfoShort, TrackerStatus};
 use futures::{FutureExt, TryStreamExt};
 use std::time::Duration;
 
@@ -67,13 +68,16 @@ impl IpfsHttp {
         self.rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
         let has_started = *self.are_roots_unknown.borrow();
         // A tracker without an index on disk begins with all its copies queued.
-        let statuses =
-            if has_started { TrackerStatus::PINNED | TrackerStatus::PIN_QUEUED } else { TrackerStatus::PINNED };
+        let own = if has_started { TrackerStatus::PINNED | TrackerStatus::PIN_QUEUED } else { TrackerStatus::PINNED };
+        let statuses = own | TrackerStatus::REMOTE;
+        let is_here = |it: &PinInfoShort| {
+            it.status != TrackerStatus::REMOTE || CopyState::of(it.status, &it.error) == CopyState::Kept
+        };
         // A list of the daemon's pins would hold up its changes for the whole pass.
         let mut pages = self.rpc.stream::<Cluster::StatusAllLocal>(Target::Local, statuses);
         let mut count = 0_u32;
         while let Some(page) = pages.try_next().await? {
-            for cid in page.into_iter().map(|info| info.cid) {
+            for cid in page.into_iter().filter(|info| is_here(&info.status)).map(|info| info.cid) {
                 count = count.saturating_add(1);
                 // Later, the daemon answers that from a cache.
                 if has_started && self.has_block(&cid).await == Ok(true) {
