@@ -11,7 +11,7 @@ use cluster_component::ports::sleep;
 use cluster_component::rpc::Caller;
 use cluster_component::tasks::TaskScope;
 use cluster_core::allocate::plan::{Goal, Plan};
-use cluster_types::copies::Counting;
+use cluster_types::copies::{CopyState, Counting};
 use cluster_types::job::{Job, JobKind, JobState};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder, Rebalanced};
 use cluster_types::{Cid, GlobalPinInfo, PeerId};
@@ -164,7 +164,7 @@ impl Planner {
         (planned, Some(is_moved))
     }
 
-    /// Allocates a pin to its new holders, and waits until they have it, or until it has changed again. Returns whether
+    /// Allocates a pin to its new holders, and waits until they have it, one has failed, or it has changed again. Returns whether
     /// nothing is left to move: a pin that fails at its new holders returns to the former ones.
     async fn move_copy(&self, planned: &Planned) -> Result<bool, ClusterError> {
         let pin_at =
@@ -181,7 +181,8 @@ impl Planner {
             if has_arrived {
                 return Ok(true);
             }
-            if pin_at(&planned.after)?.is_none() {
+            let has_failed = survey.of(&planned.cid).iter().any(|copy| matches!(copy.state, CopyState::Failed(_)));
+            if has_failed || pin_at(&planned.after)?.is_none() {
                 return is_unpinned();
             }
         }
