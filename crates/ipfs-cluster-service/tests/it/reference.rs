@@ -182,6 +182,12 @@ impl Expiring {
             file["cluster"]["state_sync_interval"] = "1h".into();
             file["consensus"]["crdt"]["rebroadcast_interval"] = "1h".into();
         });
+        for place in &ours {
+            // After a start, a peer waits for eight pings before it trusts its clock.
+            place.configure(std::slice::from_ref(&first.address), |file| {
+                file["cluster"]["monitor_ping_interval"] = "3s".into()
+            });
+        }
         let peers = [Peer::start_by(theirs(), first.path(), &[], READY), ours[0].start(), ours[1].start()];
         all_see(&peers, 2);
         let items = Vec::from_iter((0..40).map(|number| cid(number).to_string()));
