@@ -73,6 +73,7 @@ impl MainCluster {
             roster: &self.roster,
             planner: &self.planner,
             census: &self.census,
+            health: &self.health,
             host: self,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::Drainer;
 use crate::census::{Question, all_of};
+use crate::health::Unsure;
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
@@ -9,8 +10,9 @@ use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::sync::Arc;
 
 /// How many CIDs are asked about at once. While so many are not confirmed, no further pins are read.
@@ -28,6 +30,8 @@ pub(crate) struct CommonPins {
     pages: Option<PageStream<Pin, StateError>>,
     unconfirmed: BTreeSet<Cid>,
     question: Question,
+    /// The members that had a warning before this question was first asked.
+    warned: BTreeSet<PeerId>,
 }
 
 /// What is left.
@@ -42,13 +46,17 @@ fn everywhere(state: &Arc<dyn StateRead>) -> PageStream<Pin, StateError> {
     Arc::clone(state).placed(Arc::new(Placement::is_everywhere))
 }
 
+/// These pins do not change when a peer drains, so earlier checks must be excluded by the time.
+fn new_question(drainer: Drainer<'_>) -> Question {
+    Question::Confirm(drainer.parts.clock.now().wall.unix_nanos().cast_unsigned())
+}
+
 impl CommonPins {
     pub(crate) fn new(drainer: Drainer<'_>, leaving: PeerId) -> Self {
         let state = drainer.parts.consensus.state();
         let (changes, pages) = (drainer.parts.consensus.changes(), Some(everywhere(&state)));
-        // These pins do not change when a peer drains, so the checks for an earlier drain must be excluded by its time.
-        let occasion = drainer.parts.clock.now().wall.unix_nanos().cast_unsigned();
-        Self { leaving, state, changes, pages, unconfirmed: BTreeSet::new(), question: Question::Confirm(occasion) }
+        let question = new_question(drainer);
+        Self { leaving, state, changes, pages, unconfirmed: BTreeSet::new(), question, warned: BTreeSet::new() }
     }
 
     /// Asks the others about the next pins, and again about those that were not confirmed. Peers that are
@@ -69,10 +77,43 @@ impl CommonPins {
             }
         }
         if is_rest_done && self.pages.is_none() && self.unconfirmed.is_empty() {
+            if let Some(waiting) = self.check_members(drainer, replaced).await? {
+                return Ok(Shared { pins: waiting.pins, waiting: vec![waiting] });
+            }
             shared.waiting = self.look_again(drainer, replaced).await?;
         }
         shared.pins = self.unconfirmed.len() as u64 + u64::from(self.pages.is_some());
         Ok(shared)
+    }
+
+    /// A member can have found damage since its confirmations, and not know its pins yet. So this waits for one that searches for
+    /// them, and has all pins confirmed again when one begins to warn about its daemon.
+    async fn check_members(
+        &mut self,
+        drainer: Drainer<'_>,
+        replaced: &BTreeSet<PeerId>,
+    ) -> Result<Option<Waiting>, ClusterError> {
+        let first = everywhere(&self.state)
+            .try_filter_map(|page| ready(Ok(page.first().map(|pin| pin.cid))))
+            .try_next()
+            .await?;
+        let Some(example) = first else { return Ok(None) };
+        let others = Self::others(self.leaving, drainer, replaced).await?;
+        let unsure = drainer.health.unsure_of_copies(others.into_iter()).await;
+        let waiting = |peer: &PeerId| {
+            let name = drainer.roster.name_of(peer);
+            let reason = format!("{name} ({peer}) is not sure of its copies: see `ipfs-cluster-ctl health`");
+            Waiting { reason, pins: 1, example }
+        };
+        if let Some((peer, _)) = unsure.iter().find(|(_, why)| **why == Unsure::NoEvidence) {
+            return Ok(Some(waiting(peer)));
+        }
+        let new = unsure.keys().find(|peer| !self.warned.contains(peer)).map(waiting);
+        self.warned = unsure.into_keys().collect();
+        if new.is_some() {
+            (self.pages, self.question) = (Some(everywhere(&self.state)), new_question(drainer));
+        }
+        Ok(new)
     }
 
     /// A confirmation can be days old. So this asks for the status of all pins, and for new confirmations of those that a

@@ -254,6 +254,29 @@ fn a_removal_waits_for_a_pin_that_the_others_have_lost_since_they_confirmed_it()
 }
 
 #[test]
+fn a_removal_waits_for_a_member_that_searches_for_damage_since_it_confirmed_its_copies() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    let staying = &cluster.peers[0].daemon;
+    staying.world().unpinnable.insert(cid(2), "no room".into());
+    cluster.pin(0, 1);
+    cluster.pin(0, 2);
+    cluster.run(5);
+    let leaving = cluster.id(1);
+    cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("draining");
+    cluster.run(60);
+
+    staying.hold_checks(cid(1), true);
+    staying.report(cluster_component::component::Damage::Untraced);
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    cluster.run(60);
+    assert!(!cluster.is_removed(1));
+
+    staying.hold_checks(cid(1), false);
+    cluster.run(900);
+    assert!(cluster.is_removed(1));
+}
+
+#[test]
 fn the_only_copies_of_a_stopped_peer_include_pins_that_the_others_should_have_but_lack() {
     for copies in [-1, 3] {
         let mut cluster = Cluster::of(3, &setup(copies, copies));
