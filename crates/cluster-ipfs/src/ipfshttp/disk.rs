@@ -31,15 +31,33 @@ pub(super) struct Probe {
     roots: Mutex<Roots>,
     /// How many attempts have begun.
     attempts: AtomicU64,
-    /// The number of the last finished attempt, and its result. Held during an attempt.
-    last: tokio::sync::Mutex<(u64, Disk)>,
+    /// Held during an attempt.
+    last: tokio::sync::Mutex<Attempt>,
+}
+
+#[derive(Default)]
+struct Attempt {
+    number: u64,
+    /// The roots that could be read.
+    found: Vec<Root>,
+    /// Those that could not, although they are still pinned.
+    lacking: Vec<Cid>,
+}
+
+impl Attempt {
+    fn disk(&self) -> Disk {
+        match self.lacking.first() {
+            Some(root) => Disk::Lacks(*root),
+            None if self.found.is_empty() => Disk::Untried,
+            None => Disk::Present,
+        }
+    }
 }
 
 /// What an attempt has shown.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) enum Disk {
     /// Nothing: the daemon has no pin whose root this peer can read.
-    #[default]
     Untried,
     Present,
     /// It cannot read the root of this pin.
@@ -51,6 +69,8 @@ pub(super) enum Disk {
 struct Roots {
     found: Vec<Root>,
     new: Vec<Root>,
+    /// Those that were found while others were missing. They show a further loss.
+    spared: Vec<Root>,
 }
 
 impl Probe {
@@ -74,11 +94,12 @@ impl Probe {
         let mut roots = self.roots.lock();
         roots.new.retain(|root| root.cid != *cid);
         roots.found.retain(|root| root.cid != *cid);
+        roots.spared.retain(|root| root.cid != *cid);
     }
 
     fn all(&self) -> Vec<Root> {
         let roots = self.roots.lock();
-        [&roots.found[..], &roots.new].concat()
+        [&roots.spared[..], &roots.found, &roots.new].concat()
     }
 }
 
@@ -91,63 +112,61 @@ impl IpfsHttp {
         )))
     }
 
-    /// Reads the roots, and has all copies checked when that begins to fail. It does not return while the disk hangs. Callers
+    /// Reads the roots, and has all copies checked when a further one is missing. It does not return while the disk hangs. Callers
     /// share an attempt that has begun after their calls.
     pub(super) async fn try_disk(&self) -> Result<Disk, ConnectorError> {
         let begun_before = self.probe.attempts.load(Ordering::SeqCst);
         let mut last = self.probe.last.lock().await;
-        let (last_number, last_disk) = *last;
-        if last_number > begun_before {
-            return Ok(last_disk);
+        if last.number > begun_before {
+            return Ok(last.disk());
         }
-        let number = self.probe.attempts.fetch_add(1, Ordering::SeqCst) + 1;
+        let mut attempt =
+            Attempt { number: self.probe.attempts.fetch_add(1, Ordering::SeqCst) + 1, ..Attempt::default() };
         let tried = self.probe.all();
-        let mut read = self.read_roots(&tried).await?;
-        if read.as_ref().is_ok_and(Vec::is_empty) {
-            read = self.read_roots(&self.sample().await?).await?;
+        self.read_roots(&tried, &mut attempt).await?;
+        if attempt.found.is_empty() {
+            self.read_roots(&self.sample().await?, &mut attempt).await?;
         }
-        let disk = match &read {
-            Ok(found) if found.is_empty() => Disk::Untried,
-            Ok(_) => Disk::Present,
-            Err(root) => Disk::Lacks(*root),
-        };
-        match read {
-            Ok(found) => self.replace_roots(&tried, found),
-            Err(_) if !matches!(last_disk, Disk::Lacks(_)) => self.report_damaged_blocks(),
-            Err(_) => {}
+        keep_latest(&mut attempt.found);
+        if attempt.lacking.is_empty() {
+            self.replace_roots(&tried, attempt.found.clone());
+        } else {
+            self.probe.roots.lock().spared.clone_from(&attempt.found);
         }
-        *last = (number, disk);
-        Ok(disk)
+        if attempt.lacking.iter().any(|root| !last.lacking.contains(root)) {
+            self.report_damaged_blocks();
+        }
+        *last = attempt;
+        Ok(last.disk())
     }
 
-    fn replace_roots(&self, tried: &[Root], mut found: Vec<Root>) {
-        keep_latest(&mut found);
+    fn replace_roots(&self, tried: &[Root], found: Vec<Root>) {
         let mut roots = self.probe.roots.lock();
+        roots.spared.clear();
         roots.new.retain(|root| !tried.contains(root));
         roots.found.retain(|root| !tried.contains(root));
         roots.found.splice(..0, found);
     }
 
-    /// Those that can be read, or else one that cannot although it is still pinned. A denied one shows nothing.
-    async fn read_roots(&self, roots: &[Root]) -> Result<Result<Vec<Root>, Cid>, ConnectorError> {
-        let mut found = Vec::new();
+    /// A denied one shows nothing.
+    async fn read_roots(&self, roots: &[Root], attempt: &mut Attempt) -> Result<(), ConnectorError> {
         for root in roots {
             let stored = match self.stored(root.cid).await {
                 Err(error) if error.refusal() == Some(RefusalCause::Blocked) => continue,
                 stored => stored?,
             };
             if !stored.is_damage() {
-                found.retain(|other| other != root);
-                found.push(root.clone());
+                attempt.found.retain(|other| other != root);
+                attempt.found.push(root.clone());
             } else if self.held_as(&root.listed, kind(root.is_direct)).await? != IpfsPinStatus::Unpinned {
-                return Ok(Err(root.cid));
+                attempt.lacking.push(root.cid);
             } else {
                 self.probe.forget(&root.cid);
                 // Behind a proxy, nothing else shows that it has returned empty, or in an older state.
                 self.note_restart();
             }
         }
-        Ok(Ok(found))
+        Ok(())
     }
 
     async fn sample(&self) -> Result<Vec<Root>, ConnectorError> {

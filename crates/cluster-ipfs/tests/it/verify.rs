@@ -301,6 +301,26 @@ async fn a_health_report_notices_that_a_pin_has_gone_with_its_blocks_unless_this
 }
 
 #[tokio::test]
+async fn a_root_that_stays_lost_does_not_hide_the_loss_of_another_one() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let blocks = numbered(2, 10);
+    store(&*connector, &blocks).await;
+    for block in &blocks {
+        connector.pin(&Pin::new(block.cid, PinOptions::default()), None).await.expect("pinned");
+    }
+    let mut reports = connector.damage();
+
+    for block in &blocks {
+        kubo.world().lost.insert(block.cid.to_string());
+        for expected in [Some(Some(Damage::Untraced)), None] {
+            connector.warnings().await.expect("asked");
+            assert_eq!(reports.next().now_or_never(), expected);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_pass_reads_shared_blocks_once_but_does_not_overrule_later_damage() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
