@@ -74,8 +74,7 @@ impl MainCluster {
         }
         if count == 0 && is_member && !self.state.is_empty()? {
             let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
-            doubts
-                .extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.into_keys().next().map(text));
+            doubts.extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.pop_first().map(text));
         }
         if is_voter && self.parts.consensus.leadership() == Leadership::EveryPeer {
             let is_other_missing =

@@ -2,7 +2,6 @@
 
 use super::Drainer;
 use crate::census::{Question, all_of};
-use crate::health::Unsure;
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
@@ -10,9 +9,8 @@ use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt};
 use std::collections::BTreeSet;
-use std::future::ready;
 use std::sync::Arc;
 
 /// How many CIDs are asked about at once. While so many are not confirmed, no further pins are read.
@@ -30,7 +28,7 @@ pub(crate) struct CommonPins {
     pages: Option<PageStream<Pin, StateError>>,
     unconfirmed: BTreeSet<Cid>,
     question: Question,
-    /// The members that had a warning before this question was first asked.
+    /// The members that were unsure of their copies before this question was first asked.
     warned: BTreeSet<PeerId>,
 }
 
@@ -78,7 +76,7 @@ impl CommonPins {
         }
         if is_rest_done && self.pages.is_none() && self.unconfirmed.is_empty() {
             if let Some(waiting) = self.check_members(drainer, replaced).await? {
-                return Ok(Shared { pins: waiting.pins, waiting: vec![waiting] });
+                return Ok(Shared { pins: 1, waiting: vec![waiting] });
             }
             shared.waiting = self.look_again(drainer, replaced).await?;
         }
@@ -86,34 +84,28 @@ impl CommonPins {
         Ok(shared)
     }
 
-    /// A member can have found damage since its confirmations, and not know its pins yet. So this waits for one that searches for
-    /// them, and has all pins confirmed again when one begins to warn about its daemon.
+    /// A member can have found damage since its confirmations, also those of moved pins. So this waits for one that searches for the
+    /// pins of damaged blocks: its repairs can need the leaving peer. When one begins to have another doubt, the pins of all members
+    /// are confirmed again.
     async fn check_members(
         &mut self,
         drainer: Drainer<'_>,
         replaced: &BTreeSet<PeerId>,
     ) -> Result<Option<Waiting>, ClusterError> {
-        let first = everywhere(&self.state)
-            .try_filter_map(|page| ready(Ok(page.first().map(|pin| pin.cid))))
-            .try_next()
-            .await?;
-        let Some(example) = first else { return Ok(None) };
         let others = Self::others(self.leaving, drainer, replaced).await?;
         let unsure = drainer.health.unsure_of_copies(others.into_iter()).await;
-        let waiting = |peer: &PeerId| {
-            let name = drainer.roster.name_of(peer);
-            let reason = format!("{name} ({peer}) is not sure of its copies: see `ipfs-cluster-ctl health`");
-            Waiting { reason, pins: 1, example }
-        };
-        if let Some((peer, _)) = unsure.iter().find(|(_, why)| **why == Unsure::NoEvidence) {
-            return Ok(Some(waiting(peer)));
+        let mut awaited = drainer.health.searching_for_damage(&unsure).await;
+        if awaited.is_none() {
+            awaited = unsure.difference(&self.warned).next().copied();
+            self.warned = unsure;
+            if awaited.is_some() {
+                (self.pages, self.question) = (Some(everywhere(&self.state)), new_question(drainer));
+            }
         }
-        let new = unsure.keys().find(|peer| !self.warned.contains(peer)).map(waiting);
-        self.warned = unsure.into_keys().collect();
-        if new.is_some() {
-            (self.pages, self.question) = (Some(everywhere(&self.state)), new_question(drainer));
-        }
-        Ok(new)
+        Ok(awaited.map(|peer| {
+            let name = drainer.roster.name_of(&peer);
+            Waiting::without_pins(format!("{name} ({peer}) is not sure of its copies: see `ipfs-cluster-ctl health`"))
+        }))
     }
 
     /// A confirmation can be days old. So this asks for the status of all pins, and for new confirmations of those that a

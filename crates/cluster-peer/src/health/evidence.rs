@@ -13,7 +13,7 @@ use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::store::{Batch, Table};
 use cluster_types::{Condition, PeerId, RepoStat, ScrubProgress};
 use futures::future::join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,15 +35,6 @@ const PROBE: &[u8] = b"probe";
 
 const REPORTED_DAMAGE: &str = "a garbage collection has found a damaged copy, which a Go peer does not repair: run `ipfs pin \
                                verify` at its daemon, add that content again, and repeat `ipfs-cluster-ctl ipfs gc`";
-
-/// Why the statuses of a peer do not prove its copies.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Unsure {
-    /// Its daemon has a warning, which can last.
-    Warns,
-    /// It is checking all its copies, or does not answer.
-    NoEvidence,
-}
 
 impl Health {
     /// The problems of this peer that others cannot see.
@@ -116,14 +107,19 @@ impl Health {
     }
 
     /// Those of these peers that can have lost copies which their statuses still count.
-    pub(crate) async fn unsure_of_copies(&self, peers: impl Iterator<Item = PeerId>) -> BTreeMap<PeerId, Unsure> {
-        let doubt = |problem: Problem| match problem.kind {
-            ProblemKind::DaemonWarning => Some(Unsure::Warns),
-            ProblemKind::NoEvidence => Some(Unsure::NoEvidence),
-            _ => None,
-        };
-        let ask = async |peer| Some((peer, self.of_stores(peer).await.into_iter().filter_map(doubt).max()?));
+    pub(crate) async fn unsure_of_copies(&self, peers: impl Iterator<Item = PeerId>) -> BTreeSet<PeerId> {
+        let is_doubt = |problem: &Problem| matches!(problem.kind, ProblemKind::DaemonWarning | ProblemKind::NoEvidence);
+        let ask = async |peer| self.of_stores(peer).await.iter().any(is_doubt).then_some(peer);
         join_all(peers.filter(|peer| self.matters(peer).unwrap_or(true)).map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// One of these peers that has found damaged blocks, and is searching for their pins.
+    pub(crate) async fn searching_for_damage(&self, peers: &BTreeSet<PeerId>) -> Option<PeerId> {
+        let ask = async |peer: &PeerId| {
+            let asking = self.rpc.call::<PinTracker::Scrub>(Target::Peer(*peer), ());
+            in_time(&*self.clock, REPORT_TIMEOUT, asking).await?.ok()?.has_untraced_damage.then_some(*peer)
+        };
+        join_all(peers.iter().map(ask)).await.into_iter().flatten().next()
     }
 
     async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {

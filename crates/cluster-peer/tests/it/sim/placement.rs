@@ -255,13 +255,17 @@ fn a_removal_waits_for_a_pin_that_the_others_have_lost_since_they_confirmed_it()
 
 #[test]
 fn a_removal_waits_for_a_member_that_searches_for_damage_since_it_confirmed_its_copies() {
-    let cluster = Cluster::of(2, &setup(-1, -1));
+    [-1, 1].into_iter().for_each(removal_during_a_search_for_damage);
+}
+
+fn removal_during_a_search_for_damage(copies: i32) {
+    let cluster = Cluster::of(2, &setup(copies, copies));
+    let leaving = cluster.id(1);
     let staying = &cluster.peers[0].daemon;
     staying.world().unpinnable.insert(cid(2), "no room".into());
-    cluster.pin(0, 1);
-    cluster.pin(0, 2);
+    cluster.pin_at(0, 1, leaving);
+    cluster.pin_at(0, 2, leaving);
     cluster.run(5);
-    let leaving = cluster.id(1);
     cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("draining");
     cluster.run(60);
 
