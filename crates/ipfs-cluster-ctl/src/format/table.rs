@@ -4,7 +4,8 @@
 use super::human;
 use super::text::{date, progress, status_word};
 use cluster_cli::terminal::{cell, cut, harmless};
-use cluster_types::{GlobalPinInfo, Pin, PinInfoShort, PinMode, PinType, Timestamp, TrackerStatus};
+use cluster_types::copies::{self, Counting, PeerCopy};
+use cluster_types::{GlobalPinInfo, Pin, PinInfoShort, PinMode, PinType, Timestamp};
 
 /// Width of a CID of version 1, in columns.
 const CID: usize = 59;
@@ -87,7 +88,7 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
     // `--local`, report only one peer.
     let allocations =
         info.allocations.as_ref().filter(|peers| peers.iter().all(|peer| info.peer_map.contains_key(peer)));
-    let pinned = info.peer_map.values().filter(|peer| peer.status == TrackerStatus::PINNED).count();
+    let pinned = copies::count(&PeerCopy::all(info), Counting::Staying);
     if let Some(wanted) = allocations.map(Vec::len).filter(|wanted| pinned < *wanted) {
         out.push_str(&format!("    {pinned} of {wanted} copies\n"));
     }
@@ -114,7 +115,7 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::PinOptions;
+    use cluster_types::{PinOptions, TrackerStatus};
 
     const CID_0: &str = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN";
 
