@@ -37,6 +37,8 @@ impl Component for Metered {
     }
 }
 
+// A method that keeps its default would switch off a check of the connector.
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl IpfsConnector for Metered {
     async fn ready(&self) -> Result<(), ConnectorError> {
