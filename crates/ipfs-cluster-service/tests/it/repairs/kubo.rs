@@ -1,6 +1,6 @@
 //! docs/design/integrity.md: damage at a real Kubo shows at every pin that it affects.
 
-use crate::crdt_cluster::until;
+use crate::crdt_cluster::{ALONE, can_choose, places, talkative, until};
 use crate::peer::Peer;
 use crate::place::Place;
 use crate::tree;
@@ -372,4 +372,22 @@ fn proc_a_pin_with_the_wrong_codec_stops_no_collection_of_a_kubo() {
     until(&peer, &["status", mistaken.trim()], |status| status.contains("PIN_ERROR"));
 
     assert_eq!((peer.ctl(&["ipfs", "gc"]).code, files.map(|file| file.exists())), (0, [true, false]));
+}
+
+#[test]
+fn proc_the_root_of_a_copy_that_is_kept_for_its_new_holder_is_looked_for() {
+    let _alone = ALONE.blocking_lock();
+    let places = places(2, talkative);
+    let peers = Vec::from_iter(places.iter().map(Place::start));
+    peers.iter().for_each(|peer| can_choose(peer, 2));
+    let cid = crate::pins::cid(1).to_string();
+    places[1].kubo.world().refuse_pins = Some("no room".into());
+    let pinned = peers[0].ctl(&["pin", "add", "--replication", "1", "--allocations", &places[0].id, "--wait", &cid]);
+    assert_eq!(pinned.code, 0, "{pinned:?}");
+    assert_eq!(peers[0].ctl(&["peers", "drain", &places[0].id]).code, 0);
+    until(&peers[0], &["status", "--local", &cid], |status| status.contains("kept for now"));
+
+    places[0].kubo.world().lost.insert(cid.clone());
+
+    until(&peers[0], &["status", "--local", &cid], |status| status.contains("although it is damaged"));
 }
