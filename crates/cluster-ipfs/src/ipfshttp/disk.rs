@@ -10,6 +10,7 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How many pins of each type are listed for a sample.
@@ -17,6 +18,9 @@ const LISTED_MAX: usize = 100;
 
 /// How many roots are kept, and how many new ones. Some are soon unpinned, or were stored long before.
 const ROOTS_MAX: usize = 8;
+
+/// How many missing roots are remembered. After so many, the disk is known to be bad, and further ones start no check.
+const REPORTED_MAX: usize = 1_024;
 
 /// A pin of the daemon. That of a shard is listed under another CID than that of its node.
 #[derive(Clone, PartialEq)]
@@ -42,6 +46,8 @@ struct Attempt {
     found: Vec<Root>,
     /// Those that could not, although they are still pinned.
     lacking: Vec<Cid>,
+    /// Those that it or earlier ones have missed, since the last that missed none.
+    reported: BTreeSet<Cid>,
 }
 
 impl Attempt {
@@ -132,8 +138,12 @@ impl IpfsHttp {
             self.replace_roots(&tried, attempt.found.clone());
         } else {
             self.probe.roots.lock().spared.clone_from(&attempt.found);
+            attempt.reported = std::mem::take(&mut last.reported);
+            attempt.reported.retain(|cid| attempt.found.iter().all(|root| root.cid != *cid));
         }
-        if attempt.lacking.iter().any(|root| !last.lacking.contains(root)) {
+        if attempt.reported.len() < REPORTED_MAX && attempt.lacking.iter().any(|root| !attempt.reported.contains(root))
+        {
+            attempt.reported.extend(&attempt.lacking);
             self.report_damaged_blocks();
         }
         *last = attempt;
