@@ -94,7 +94,10 @@ impl CommonPins {
     ) -> Result<Option<Waiting>, ClusterError> {
         let others = Self::others(self.leaving, drainer, replaced).await?;
         let unsure = drainer.health.unsure_of_copies(others.into_iter()).await;
-        let mut awaited = drainer.health.searching_for_damage(&unsure).await;
+        // The copies of a member that drains count too, but not those at a daemon that is down.
+        let mut up = BTreeSet::from_iter(drainer.roster.facts_of_present().await?.up().copied());
+        up.remove(&self.leaving);
+        let mut awaited = drainer.health.searching_for_damage(&up).await;
         if awaited.is_none() {
             awaited = unsure.difference(&self.warned).next().copied();
             self.warned = unsure;

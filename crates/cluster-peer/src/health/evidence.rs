@@ -119,7 +119,11 @@ impl Health {
             let asking = self.rpc.call::<PinTracker::Scrub>(Target::Peer(*peer), ());
             in_time(&*self.clock, REPORT_TIMEOUT, asking).await?.ok()?.has_untraced_damage.then_some(*peer)
         };
-        join_all(peers.iter().map(ask)).await.into_iter().flatten().next()
+        join_all(peers.iter().filter(|peer| self.matters(peer).unwrap_or(true)).map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .next()
     }
 
     async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {

@@ -6,7 +6,7 @@ use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports
 use cluster_component::ports::{Clock, PubSub, Topic};
 use cluster_types::health::Presence;
 use cluster_types::rebalance::RebalanceOrder;
-use cluster_types::{ClusterHealth, Condition, Pin, PinOptions};
+use cluster_types::{ClusterHealth, Condition, DrainOrder, Pin, PinOptions};
 use std::time::Duration;
 
 fn repinning(copies: i32) -> Setup {
@@ -255,10 +255,12 @@ fn a_removal_waits_for_a_pin_that_the_others_have_lost_since_they_confirmed_it()
 
 #[test]
 fn a_removal_waits_for_a_member_that_searches_for_damage_since_it_confirmed_its_copies() {
-    [-1, 1].into_iter().for_each(removal_during_a_search_for_damage);
+    for (copies, is_member_draining) in [(-1, false), (1, false), (1, true)] {
+        removal_during_a_search_for_damage(copies, is_member_draining);
+    }
 }
 
-fn removal_during_a_search_for_damage(copies: i32) {
+fn removal_during_a_search_for_damage(copies: i32, is_member_draining: bool) {
     let cluster = Cluster::of(2, &setup(copies, copies));
     let leaving = cluster.id(1);
     let staying = &cluster.peers[0].daemon;
@@ -271,6 +273,10 @@ fn removal_during_a_search_for_damage(copies: i32) {
 
     staying.hold_checks(cid(1), true);
     staying.report(cluster_component::component::Damage::Untraced);
+    if is_member_draining {
+        let member = cluster.id(0);
+        cluster.ask(0, move |c| async move { c.peer_drain(member, Some(DrainOrder::Drain)).await }).expect("draining");
+    }
     cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
     cluster.run(60);
     assert!(!cluster.is_removed(1));
