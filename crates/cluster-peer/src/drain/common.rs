@@ -75,7 +75,7 @@ impl CommonPins {
             }
         }
         if is_rest_done && self.pages.is_none() && self.unconfirmed.is_empty() {
-            if let Some(waiting) = self.check_members(drainer, replaced).await? {
+            if let Some(waiting) = self.check_members(drainer).await? {
                 return Ok(Shared { pins: 1, waiting: vec![waiting] });
             }
             shared.waiting = self.look_again(drainer, replaced).await?;
@@ -87,16 +87,12 @@ impl CommonPins {
     /// A member can have found damage since its confirmations, also those of moved pins. So this waits for one that searches for the
     /// pins of damaged blocks: its repairs can need the leaving peer. When one begins to have another doubt, the pins of all members
     /// are confirmed again.
-    async fn check_members(
-        &mut self,
-        drainer: Drainer<'_>,
-        replaced: &BTreeSet<PeerId>,
-    ) -> Result<Option<Waiting>, ClusterError> {
-        let others = Self::others(self.leaving, drainer, replaced).await?;
-        let unsure = drainer.health.unsure_of_copies(others.into_iter()).await;
+    async fn check_members(&mut self, drainer: Drainer<'_>) -> Result<Option<Waiting>, ClusterError> {
         // The copies of a member that drains count too, but not those at a daemon that is down.
         let mut up = BTreeSet::from_iter(drainer.roster.facts_of_present().await?.up().copied());
         up.remove(&self.leaving);
+        // First, because the question can make a member find damage.
+        let unsure = drainer.health.unsure_of_copies(up.iter().copied()).await;
         let mut awaited = drainer.health.searching_for_damage(&up).await;
         if awaited.is_none() {
             awaited = unsure.difference(&self.warned).next().copied();
