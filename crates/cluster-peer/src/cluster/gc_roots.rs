@@ -156,7 +156,7 @@ impl MainCluster {
         stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await
     }
 
-    /// Those of these pins that have too few holders, or one that does not say that it has all of the content.
+    /// Those of these pins that have too few holders, or one that is unproven, or does not say that it has all of the content.
     pub(super) async fn unconfirmed(&self, pins: &[Pin]) -> Result<BTreeSet<Cid>, ClusterError> {
         let placed: BTreeMap<Cid, Placement> =
             pins.iter().filter_map(|pin| Some((pin.cid, Placement::of(pin)?))).collect();
@@ -170,6 +170,8 @@ impl MainCluster {
             facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer) && !self.census.has_reported_damage(peer));
+        let unsure = Box::pin(self.health.unsure_of_copies(asked.keys().copied().filter(|peer| *peer != me))).await;
+        asked.retain(|peer, _| !unsure.unproven.contains(peer));
         let tally = self.census.take(Question::Details, asked).await;
         Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }

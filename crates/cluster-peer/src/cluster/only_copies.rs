@@ -74,7 +74,8 @@ impl MainCluster {
         }
         if count == 0 && is_member && !self.state.is_empty()? {
             let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
-            doubts.extend(Box::pin(self.health.unsure_of_copies(others.into_iter())).await.pop_first().map(text));
+            let unsure = Box::pin(self.health.unsure_of_copies(others.into_iter())).await;
+            doubts.extend(unsure.unproven.union(&unsure.warning).next().map(text));
         }
         if is_voter && self.parts.consensus.leadership() == Leadership::EveryPeer {
             let is_other_missing =

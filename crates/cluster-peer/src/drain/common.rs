@@ -2,6 +2,7 @@
 
 use super::Drainer;
 use crate::census::{Question, all_of};
+use crate::health::Unsure;
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
@@ -28,7 +29,7 @@ pub(crate) struct CommonPins {
     pages: Option<PageStream<Pin, StateError>>,
     unconfirmed: BTreeSet<Cid>,
     question: Question,
-    /// The members that were unsure of their copies before this question was first asked.
+    /// The members that had a warning before this question was first asked.
     warned: BTreeSet<PeerId>,
 }
 
@@ -84,27 +85,19 @@ impl CommonPins {
         Ok(shared)
     }
 
-    /// A member can have found damage since its confirmations, also those of moved pins. So this waits for one that searches for the
-    /// pins of damaged blocks: its repairs can need the leaving peer. When one begins to have another doubt, the pins of all members
-    /// are confirmed again.
+    /// A member can have failed since its confirmations, also those of moved pins. So this waits while one is unproven, even one
+    /// that drains. When one begins to warn, the pins of all members are confirmed again.
     async fn check_members(&mut self, drainer: Drainer<'_>) -> Result<Option<Waiting>, ClusterError> {
-        // The copies of a member that drains count too, but not those at a daemon that is down.
-        let mut up = BTreeSet::from_iter(drainer.roster.facts_of_present().await?.up().copied());
-        up.remove(&self.leaving);
-        // First, because the question can make a member find damage.
-        let unsure = drainer.health.unsure_of_copies(up.iter().copied()).await;
-        let mut awaited = drainer.health.searching_for_damage(&up).await;
+        let Unsure { mut unproven, warning } = drainer.health.unsure_except(self.leaving).await?;
+        let mut awaited = unproven.pop_first();
         if awaited.is_none() {
-            awaited = unsure.difference(&self.warned).next().copied();
-            self.warned = unsure;
+            awaited = warning.difference(&self.warned).next().copied();
+            self.warned = warning;
             if awaited.is_some() {
                 (self.pages, self.question) = (Some(everywhere(&self.state)), new_question(drainer));
             }
         }
-        Ok(awaited.map(|peer| {
-            let name = drainer.roster.name_of(&peer);
-            Waiting::without_pins(format!("{name} ({peer}) is not sure of its copies: see `ipfs-cluster-ctl health`"))
-        }))
+        Ok(awaited.map(|peer| Waiting::without_pins(drainer.health.describe_unsure(&peer))))
     }
 
     /// A confirmation can be days old. So this asks for the status of all pins, and for new confirmations of those that a

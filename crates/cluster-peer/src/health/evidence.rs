@@ -36,6 +36,14 @@ const PROBE: &[u8] = b"probe";
 const REPORTED_DAMAGE: &str = "a garbage collection has found a damaged copy, which a Go peer does not repair: run `ipfs pin \
                                verify` at its daemon, add that content again, and repeat `ipfs-cluster-ctl ipfs gc`";
 
+/// The members whose statuses can be wrong.
+pub(crate) struct Unsure {
+    /// They are checking all their copies, or do not answer about their disks. Other peers keep what their repairs can need.
+    pub(crate) unproven: BTreeSet<PeerId>,
+    /// Their daemons have a warning, which can last.
+    pub(crate) warning: BTreeSet<PeerId>,
+}
+
 impl Health {
     /// The problems of this peer that others cannot see.
     pub(crate) async fn own_problems(&self, readiness: Result<(), ClusterError>, workers: &Workers) -> Vec<Problem> {
@@ -106,24 +114,25 @@ impl Health {
         self.ask(peer, "backups", self.rpc.call::<Backups::Health>(Target::Peer(peer), ()), judge).await
     }
 
-    /// Those of these peers that can have lost copies which their statuses still count.
-    pub(crate) async fn unsure_of_copies(&self, peers: impl Iterator<Item = PeerId>) -> BTreeSet<PeerId> {
-        let is_doubt = |problem: &Problem| matches!(problem.kind, ProblemKind::DaemonWarning | ProblemKind::NoEvidence);
-        let ask = async |peer| self.of_stores(peer).await.iter().any(is_doubt).then_some(peer);
-        join_all(peers.filter(|peer| self.matters(peer).unwrap_or(true)).map(ask)).await.into_iter().flatten().collect()
+    pub(crate) fn describe_unsure(&self, peer: &PeerId) -> String {
+        format!("{} is not sure of its copies: see `ipfs-cluster-ctl health`", self.title(peer))
     }
 
-    /// One of these peers that has found damaged blocks, and is searching for their pins.
-    pub(crate) async fn searching_for_damage(&self, peers: &BTreeSet<PeerId>) -> Option<PeerId> {
-        let ask = async |peer: &PeerId| {
-            let asking = self.rpc.call::<PinTracker::Scrub>(Target::Peer(*peer), ());
-            in_time(&*self.clock, REPORT_TIMEOUT, asking).await?.ok()?.has_untraced_damage.then_some(*peer)
+    /// Those of these peers that can have lost copies which their statuses still count.
+    pub(crate) async fn unsure_of_copies(&self, peers: impl Iterator<Item = PeerId>) -> Unsure {
+        let ask = async |peer| (peer, self.of_stores(peer).await);
+        let answers = join_all(peers.filter(|peer| self.matters(peer).unwrap_or(true)).map(ask)).await;
+        let with = |kind| {
+            let found = answers.iter().filter(|(_, problems)| problems.iter().any(|problem| problem.kind == kind));
+            found.map(|(peer, _)| *peer).collect()
         };
-        join_all(peers.iter().filter(|peer| self.matters(peer).unwrap_or(true)).map(ask))
-            .await
-            .into_iter()
-            .flatten()
-            .next()
+        Unsure { unproven: with(ProblemKind::NoEvidence), warning: with(ProblemKind::DaemonWarning) }
+    }
+
+    /// The same for the members that are up, except for one.
+    pub(crate) async fn unsure_except(&self, except: PeerId) -> Result<Unsure, ClusterError> {
+        let facts = self.roster.facts_of_present().await?;
+        Ok(self.unsure_of_copies(facts.up().copied().filter(|peer| *peer != except)).await)
     }
 
     async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {

@@ -6,6 +6,8 @@ mod copies;
 mod evidence;
 mod problems;
 
+pub(crate) use evidence::Unsure;
+
 use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts, late};
 use crate::follow::FollowedNames;
