@@ -65,8 +65,7 @@ impl MainCluster {
         if let Some(Waiting { reason, .. }) = self.trash_needed_at(peer).await? {
             return Err(ClusterError::Invalid(format!("nothing was collected at {kind}, because {reason}")));
         }
-        if let Some(other) = Box::pin(self.health.unsure_except(peer)).await?.unproven.first() {
-            let reason = self.health.describe_unsure(other);
+        if let Some(reason) = Box::pin(self.health.unproven_except(peer)).await? {
             return Err(ClusterError::Invalid(format!("nothing was collected at {kind}, because {reason}")));
         }
         let needing = match is_reference {

@@ -83,7 +83,9 @@ impl MainCluster {
             let doubt = match walk.doubt() {
                 Some(Doubt::Anything(pin)) => return Err(ClusterError::Invalid(unexplored(pin))),
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
-                _ => is_behind.then(|| BEHIND.into()),
+                _ if is_behind => Some(BEHIND.into()),
+                // A removed pin can share blocks with one of its copies.
+                _ => Box::pin(this.health.unproven_except(this.parts.rpc.me())).await?,
             };
             Ok(Some((this.trash_to_keep(doubt).await?, None)))
         });

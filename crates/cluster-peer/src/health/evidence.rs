@@ -9,6 +9,7 @@ use cluster_component::tasks::SharedBlocking;
 use cluster_component::worker::Workers;
 use cluster_core::allocate::facts::Facts;
 use cluster_types::backup::BackupHealth;
+use cluster_types::integrity::SEARCHING;
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::store::{Batch, Table};
 use cluster_types::{Condition, PeerId, RepoStat, ScrubProgress};
@@ -135,6 +136,11 @@ impl Health {
         Ok(self.unsure_of_copies(facts.up().copied().filter(|peer| *peer != except)).await)
     }
 
+    /// Describes one of those that is unproven.
+    pub(crate) async fn unproven_except(&self, except: PeerId) -> Result<Option<String>, ClusterError> {
+        Ok(self.unsure_except(except).await?.unproven.first().map(|peer| self.describe_unsure(peer)))
+    }
+
     async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {
         let of_other = |problem: Problem| {
             // This peer still takes changes.
@@ -155,19 +161,14 @@ impl Health {
     async fn of_stores(&self, peer: PeerId) -> Vec<Problem> {
         let at = Target::Peer(peer);
         let name = self.title(&peer);
-        let reported = |kind, texts: Vec<String>| {
-            let problem = |text| Problem::new(kind, format!("at {name}, {text:.PROBLEM_CHARS_MAX$}"));
-            texts.into_iter().take(PROBLEMS_MAX).map(problem).collect()
-        };
+        let reported = |texts: Vec<String>| texts.iter().take(PROBLEMS_MAX).map(|text| warning(&name, text)).collect();
         let answers = futures::join!(
             self.ask(peer, "free space", self.rpc.call::<IPFSConnector::RepoStat>(at, ()), |it| fullness(&name, it)),
             self.ask(peer, "scrub", self.rpc.call::<PinTracker::Scrub>(at, ()), |it| scrub_problems(&name, &it)),
-            self.ask(peer, "disks", self.rpc.call::<IPFSConnector::Warnings>(at, ()), |warnings| {
-                reported(ProblemKind::DaemonWarning, warnings)
-            }),
+            self.ask(peer, "disks", self.rpc.call::<IPFSConnector::Warnings>(at, ()), reported),
         );
         let damage = self.census.has_reported_damage(&peer).then(|| REPORTED_DAMAGE.to_owned());
-        [<[_; 3]>::from(answers).concat(), reported(ProblemKind::DaemonWarning, Vec::from_iter(damage))].concat()
+        [<[_; 3]>::from(answers).concat(), reported(Vec::from_iter(damage))].concat()
     }
 
     /// Judges the answer of a peer about a `subject`.
@@ -189,6 +190,11 @@ impl Health {
     }
 }
 
+fn warning(name: &str, text: &str) -> Problem {
+    let kind = if text == SEARCHING { ProblemKind::NoEvidence } else { ProblemKind::DaemonWarning };
+    Problem::new(kind, format!("at {name}, {text:.PROBLEM_CHARS_MAX$}"))
+}
+
 fn fullness(name: &str, stat: RepoStat) -> Vec<Problem> {
     let percent = (u128::from(stat.repo_size) * 100).checked_div(u128::from(stat.storage_max));
     let advice = "give it more space, or add a peer and run `ipfs-cluster-ctl peers rebalance`";
@@ -207,4 +213,16 @@ fn scrub_problems(name: &str, scrub: &ScrubProgress) -> Vec<Problem> {
         Problem::new(ProblemKind::NoEvidence, text)
     };
     scrub.is_overdue.then(problem).into_iter().chain(scrub.has_untraced_damage.then(untraced)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connector_that_searches_for_damage_gives_no_evidence() {
+        let kinds = [SEARCHING, "the disk is empty"].map(|text| warning("peer1", text).kind);
+
+        assert_eq!(kinds, [ProblemKind::NoEvidence, ProblemKind::DaemonWarning]);
+    }
 }

@@ -51,23 +51,25 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
 }
 
 #[test]
-fn a_collection_keeps_the_blocks_of_a_moved_pin_while_its_holder_searches_for_damage() {
+fn a_collection_keeps_a_moved_pin_and_the_trash_while_a_holder_searches_for_damage() {
     let cluster = Cluster::of(2, &setup(1, 1));
     let former = cluster.id(0);
     let pin = cluster.pin_at(0, 1, former);
+    let removed = cluster.pin_at(0, 2, former).cid;
     cluster.run(10);
+    cluster.ask(0, move |c| async move { c.unpin(&removed).await }).expect("unpinned");
     cluster.ask(0, move |c| async move { c.peer_drain(former, Some(DrainOrder::Drain)).await }).expect("draining");
     cluster.run(120);
     cluster.peers[0].daemon.world().blocks.insert(pin.cid, Default::default());
-    let is_kept = || cluster.ask(0, |c| c.roots().try_concat()).expect("listed").contains(&pin.cid);
-    assert!(!is_kept());
+    let kept = || cluster.ask(0, |c| c.roots().try_concat()).expect("listed");
+    assert_eq!(kept(), []);
 
     let holder = &cluster.peers[1].daemon;
     holder.hold_checks(pin.cid, true);
     holder.report(cluster_component::component::Damage::Untraced);
     cluster.run(1);
 
-    assert!(is_kept());
+    assert_eq!(kept(), [pin.cid, removed]);
 }
 
 #[test]
