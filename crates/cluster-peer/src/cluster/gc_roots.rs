@@ -83,9 +83,7 @@ impl MainCluster {
             let doubt = match walk.doubt() {
                 Some(Doubt::Anything(pin)) => return Err(ClusterError::Invalid(unexplored(pin))),
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
-                _ if is_behind => Some(BEHIND.into()),
-                // A removed pin can share blocks with one of its copies.
-                _ => Box::pin(this.health.unproven_except(this.parts.rpc.me())).await?,
+                _ => is_behind.then(|| BEHIND.into()),
             };
             Ok(Some((this.trash_to_keep(doubt).await?, None)))
         });
@@ -95,8 +93,15 @@ impl MainCluster {
     /// The trash, if there is a doubt about what is needed. A purge keeps it in any case.
     async fn trash_to_keep(&self, doubt: Option<String>) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
         let is_purging = self.purging.try_lock().is_err();
-        if !self.has_trash() || doubt.is_none() && !is_purging {
+        if !self.has_trash() {
             return Ok(stream::empty().boxed());
+        }
+        if doubt.is_none() && !is_purging {
+            // A removed pin can share blocks with a copy that is being checked. No pin is known to need them, so a gap in the trash
+            // stops no collection.
+            let unproven = Box::pin(self.health.unproven_except(self.parts.rpc.me())).await?;
+            let Some(reason) = unproven else { return Ok(stream::empty().boxed()) };
+            tracing::warn!("the content of the trash stays, because {reason}");
         }
         if let Some(doubt) = &doubt {
             // What a cleanup or an import has removed stays by a list of its own.
