@@ -235,6 +235,8 @@ impl MainCluster {
             // The clients of the others can have renewed them, and this peer would delete their content.
             let confirmed = self.planner.confirmed(group).await?;
             if confirmed.len() < group.len() {
+                let pins = group.len() - confirmed.len();
+                tracing::debug!(pins, "expired pins stay until the other members confirm that they were not renewed");
                 outcome = outcome.and(Ok(Step::Skipped));
             }
             let removed = join_all(confirmed.iter().map(|cid| self.expire_one(cid, now))).await;

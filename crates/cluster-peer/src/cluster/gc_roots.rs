@@ -85,7 +85,7 @@ impl MainCluster {
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
                 _ => is_behind.then(|| BEHIND.into()),
             };
-            Ok(Some((this.trash_to_keep(doubt).await?, None)))
+            Ok(Some((this.trash_to_keep(doubt).await?.chain(this.just_expired(|_| true)).boxed(), None)))
         });
         Ok(lists.try_flatten().boxed())
     }
@@ -111,7 +111,7 @@ impl MainCluster {
             tracing::warn!("the content of the trash stays, because {doubt}");
         }
         // The entry of a shard does not name its root. In a purge, those of other content stay by their lists.
-        Ok(Arc::clone(&self.feed).removed_cids(!is_purging))
+        Ok(Arc::clone(&self.feed).removed_cids(move |removed| !is_purging || removed.pin.kind != PinType::Shard))
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.

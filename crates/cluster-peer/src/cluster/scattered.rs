@@ -46,10 +46,12 @@ impl MainCluster {
         })
     }
 
-    /// Why a member cannot give up the content of the trash: a pin can be back at one that does not answer.
+    /// Why a member cannot give up the content of the trash: a pin can be back at one that does not answer, or in an open batch.
     pub(super) async fn trash_needed_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
-        let is_needed = self.can_lack_changes().await && self.can_have_removed_content(peer).await?;
-        Ok(is_needed.then(|| Waiting::without_pins(trash_needed())))
+        if self.can_lack_changes().await && self.can_have_removed_content(peer).await? {
+            return Ok(Some(Waiting::without_pins(trash_needed())));
+        }
+        self.just_expired_at(peer).await
     }
 
     /// Walks until a pin needs a block below its root that this member can have, and that no staying one has.
@@ -75,7 +77,7 @@ impl MainCluster {
         if !self.has_trash() {
             return Ok(false);
         }
-        let mut pages = Arc::clone(&self.feed).removed_cids(true);
+        let mut pages = Arc::clone(&self.feed).removed_cids(|_| true);
         while let Some(mut removed) = pages.try_next().await? {
             blocking(|| removed.retain(|cid| !matches!(self.state.get(cid), Ok(Some(pin)) if pin.max_depth != 0)));
             for cid in removed {

@@ -13,7 +13,7 @@ use cluster_types::store::StoreError;
 use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use futures::future::{join_all, try_join_all};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,18 +50,19 @@ impl Feed {
         pages.boxed()
     }
 
-    /// The CIDs in the trash, with the lists of shards, and if asked the shards. One can come twice.
-    pub(crate) fn removed_cids(self: Arc<Self>, with_shards: bool) -> PageStream<Cid, ClusterError> {
-        let pages = stream::try_unfold((self, TrashQuery::default()), move |(this, mut query)| async move {
+    /// The CIDs of the chosen entries of the trash, which also has the parts of sharded content. One can come twice.
+    pub(crate) fn removed_cids(
+        self: Arc<Self>,
+        is_chosen: impl Fn(&Removed) -> bool + Send + 'static,
+    ) -> PageStream<Cid, ClusterError> {
+        let pages = stream::try_unfold((self, TrashQuery::default()), |(this, mut query)| async move {
             if query.before.is_none() {
                 this.catch_up().await?;
             }
             let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
-            let cid =
-                |removed: &Removed| (with_shards || removed.pin.kind != PinType::Shard).then_some(removed.pin.cid);
-            Ok(page.map(|page| (page.iter().filter_map(cid).collect(), (this, query))))
+            Ok(page.map(|page| (page, (this, query))))
         });
-        pages.boxed()
+        pages.map_ok(move |page| page.into_iter().filter(&is_chosen).map(|removed| removed.pin.cid).collect()).boxed()
     }
 
     /// Whether the trash has every removal of the last day. That is the usual `unpin_grace`.

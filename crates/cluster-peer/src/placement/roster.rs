@@ -265,10 +265,15 @@ impl Roster {
             && !self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
     }
 
-    /// Whether a peer of the reference is known, present or not.
+    /// Whether a peer of the reference is known that can change the pinset, present or not.
     pub(crate) fn has_bridged_members(&self) -> bool {
+        self.bridged().iter().any(|peer| self.is_voter(peer))
+    }
+
+    /// The known peers of the reference, also its followers.
+    pub(crate) fn bridged(&self) -> BTreeSet<PeerId> {
         let waits = self.consensus.history().map(|history| history.waits_for).unwrap_or_default();
-        waits.iter().any(|wait| wait.reason == WaitReason::EarlierVersion && self.is_voter(&wait.peer))
+        waits.iter().filter(|wait| wait.reason == WaitReason::EarlierVersion).map(|wait| wait.peer).collect()
     }
 
     pub(crate) async fn quorum(&self) -> Result<Quorum, ClusterError> {

@@ -1,16 +1,21 @@
-//! Keeps the blocks that a peer of the reference has sent, until their pin can be expected to be here. It makes no call that protects them,
-//! and with `batching` it acknowledges an add before any peer has the pin. Nothing shows which pin is that of the upload, so only time ends this.
+//! Keeps the content whose pin can wait in the open batch of a peer of the reference: with `batching`, that acknowledges a pin before any
+//! peer has it. These are the blocks that it has sent, for which it makes no call that protects them, and pins that it has listed until their
+//! expiry ended them. Nothing shows what a batch contains, so only time ends this.
 //!
 //! ```text
 //! peer   "sent/" time in Unix nanoseconds │ sort key  → empty
 //! ```
 
 use super::MainCluster;
+use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
-use cluster_types::{Cid, Timestamp};
+use cluster_types::trash::Removed;
+use cluster_types::{Cid, PeerId, Pin, Timestamp, Waiting};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 const PREFIX: &[u8] = b"sent/";
@@ -46,6 +51,37 @@ impl MainCluster {
             if ended.is_empty() { Ok(()) } else { self.parts.store.write(ended) }
         })?;
         Ok(roots)
+    }
+
+    /// The chosen ones of the pins that have expired so recently that a renewal can be on its way.
+    pub(super) fn just_expired(
+        &self,
+        is_chosen: impl Fn(&Pin) -> bool + Send + 'static,
+    ) -> PageStream<Cid, ClusterError> {
+        if !self.has_trash() || !self.roster.has_bridged_members() {
+            return stream::empty().boxed();
+        }
+        let now = self.parts.clock.now().wall;
+        Arc::clone(&self.feed).removed_cids(move |Removed { removed_at, pin, .. }| {
+            now.saturating_since(*removed_at) < KEPT && pin.is_expired(*removed_at) && is_chosen(pin)
+        })
+    }
+
+    /// Why a member cannot give up its content: it has held such a pin, and no other holder keeps that.
+    pub(super) async fn just_expired_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
+        let keep_nothing = &self.roster.bridged() | &self.roster.draining();
+        let mut pages = self.just_expired(move |pin| {
+            pin.allocations.contains(&peer) && pin.allocations.iter().all(|it| *it == peer || keep_nothing.contains(it))
+        });
+        while let Some(page) = pages.try_next().await? {
+            if let Some(cid) = page.first() {
+                return Ok(Some(Waiting::without_pins(format!(
+                    "it can have the only copy of {cid}, which has just expired, and a Go peer can have a renewal in its open \
+                     batch: wait five minutes"
+                ))));
+            }
+        }
+        Ok(None)
     }
 }
 
