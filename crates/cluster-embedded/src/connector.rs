@@ -32,7 +32,7 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::explain::Announcement;
-use cluster_types::integrity::{SEARCHING, StoredLinks};
+use cluster_types::integrity::{NOT_KNOWN, StoredLinks};
 use cluster_types::purge::Purged;
 use cluster_types::store::Datastore;
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
@@ -563,7 +563,9 @@ impl IpfsConnector for Embedded {
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
         if self.node.blocking(|node| node.store.has_untraced_damage()).await? {
-            warnings.push(SEARCHING.into());
+            warnings.push(format!(
+                "{NOT_KNOWN} yet which copies are whole: it is looking for the pins of blocks that can be damaged"
+            ));
         }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         warnings.extend(self.node.own.denied.warnings());

@@ -16,8 +16,8 @@ pub const KEPT: &str = "kept for now";
 /// to others.
 pub const KEPT_DAMAGED: &str = "kept for now, although it is damaged";
 
-/// The warning of a connector that is searching for the pins of damaged blocks. Until it ends, their statuses can be wrong.
-pub const SEARCHING: &str = "blocks can be damaged or missing, and it is looking for the pins that need them";
+/// How a warning of a connector begins if the statuses of its pins can be wrong for as long as it lasts.
+pub const NOT_KNOWN: &str = "it is not known";
 
 /// Asks a peer for the links of those of some blocks that it stores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

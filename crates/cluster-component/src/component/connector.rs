@@ -260,7 +260,8 @@ pub trait IpfsConnector: Component {
         Ok(())
     }
 
-    /// What needs the operator's attention, such as a failed disk, one sentence each. By default nothing.
+    /// What needs the operator's attention, such as a failed disk, one sentence each. By default nothing. While one begins with
+    /// [`NOT_KNOWN`](cluster_types::integrity::NOT_KNOWN), other peers do not rely on the copies of this one.
     ///
     /// # Errors
     /// When it cannot be determined.

@@ -38,7 +38,7 @@ use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_types::integrity::StoredLinks;
+use cluster_types::integrity::{NOT_KNOWN, StoredLinks};
 use cluster_types::purge::Purged;
 use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
@@ -428,7 +428,7 @@ impl IpfsConnector for IpfsHttp {
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.refused_checks().await;
         if warnings.is_empty() {
-            let untried = |error| Some(format!("it is not known whether the IPFS daemon can read its disk: {error}"));
+            let untried = |error| Some(format!("{NOT_KNOWN} whether the IPFS daemon can read its disk: {error}"));
             // First, because it can find that all roots are in doubt.
             warnings.extend(self.disk_warning().await.unwrap_or_else(untried));
             warnings.extend(self.roots_warning().await);

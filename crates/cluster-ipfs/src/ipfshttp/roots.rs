@@ -9,7 +9,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster, PinTracker, Target};
 use cluster_types::copies::CopyState;
-use cluster_types::integrity::ConfirmRequest;
+use cluster_types::integrity::{ConfirmRequest, NOT_KNOWN};
 use cluster_types::{Cid, IpfsPinStatus, PinInfoShort, TrackerStatus};
 use futures::{FutureExt, TryStreamExt};
 use std::time::Duration;
@@ -24,7 +24,8 @@ const PAUSE_PER_ROOT: Duration = Duration::from_millis(50);
 /// How long a health report waits for the pass after a start.
 const AWAITED_FOR: Duration = Duration::from_secs(3);
 
-const UNFINISHED: &str = "it is not known yet whether the IPFS daemon still has the roots of its pins: they are being looked for since a start";
+const UNFINISHED: &str =
+    "yet whether the IPFS daemon still has the roots of its pins: they are being looked for since a start";
 
 impl IpfsHttp {
     pub(super) async fn watch_roots(&self) {
@@ -44,7 +45,7 @@ impl IpfsHttp {
     pub(super) async fn roots_warning(&self) -> Option<String> {
         let mut are_unknown = self.are_roots_unknown.subscribe();
         let known = are_unknown.wait_for(|are_unknown| !are_unknown).map(drop);
-        in_time(&*self.clock, AWAITED_FOR, known).await.is_none().then(|| UNFINISHED.to_owned())
+        in_time(&*self.clock, AWAITED_FOR, known).await.is_none().then(|| format!("{NOT_KNOWN} {UNFINISHED}"))
     }
 
     async fn keep_looking_for_roots(&self) {

@@ -1,9 +1,11 @@
 //! Asks peers whether they run, and what they have of some pins. The states and their count are in
-//! `cluster_types::copies`, and the calls in `asking` and `versions`. `links` asks about single blocks.
+//! `cluster_types::copies`, and the calls in `asking` and `versions`. `links` asks about single blocks,
+//! and `stores` whether a peer can be believed.
 
 mod asking;
 mod damaged;
 pub(crate) mod links;
+pub(crate) mod stores;
 mod versions;
 
 use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};

@@ -73,7 +73,6 @@ impl MainCluster {
             roster: &self.roster,
             planner: &self.planner,
             census: &self.census,
-            health: &self.health,
             host: self,
         }
     }

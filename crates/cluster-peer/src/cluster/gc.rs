@@ -1,6 +1,7 @@
 //! Garbage collection over all peers, and the release of content from before a cleanup or an import.
 
 use super::MainCluster;
+use crate::census::stores::describe_unsure;
 use crate::first_pinset;
 use crate::former::{self, List};
 use cluster_component::errors::ClusterError;
@@ -65,7 +66,8 @@ impl MainCluster {
         if let Some(Waiting { reason, .. }) = self.trash_needed_at(peer).await? {
             return Err(ClusterError::Invalid(format!("nothing was collected at {kind}, because {reason}")));
         }
-        if let Some(reason) = Box::pin(self.health.unproven_except(peer)).await? {
+        if let Some(other) = self.unproven_except(peer).await?.first() {
+            let reason = describe_unsure(&self.roster.title(other));
             return Err(ClusterError::Invalid(format!("nothing was collected at {kind}, because {reason}")));
         }
         let needing = match is_reference {

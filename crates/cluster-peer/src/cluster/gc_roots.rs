@@ -2,6 +2,7 @@
 
 use super::MainCluster;
 use crate::census::links::Doubt;
+use crate::census::stores::describe_unsure;
 use crate::census::{Asked, Question};
 use crate::former::{self, List};
 use crate::pintracker::Held;
@@ -10,7 +11,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::Replacements;
-use cluster_types::{Cid, Pin, PinType, Placement};
+use cluster_types::{Cid, PeerId, Pin, PinType, Placement};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -32,7 +33,8 @@ impl MainCluster {
             self.wait_for_only_pinset().await?;
             // First, because the other lists must have the changes that this brings.
             let is_behind = self.can_lack_changes().await;
-            let removed = Arc::clone(&self).needed_without_pin(is_behind);
+            let unproven = Arc::new(self.unproven_except(self.parts.rpc.me()).await?);
+            let removed = Arc::clone(&self).needed_without_pin(is_behind, unproven.first().copied());
             let unpinned = self.sharding.audit().await?.unpinned().collect();
             let lacking = self.planner.lacking_here().chain(self.unheld().await);
             let lacking = lacking
@@ -47,14 +49,20 @@ impl MainCluster {
             let this = Arc::clone(&self);
             // Last, because the tracker must have noticed what the daemon has lost.
             let end = async move { this.check_no_orphans().await.map(|()| unpinned) };
-            let unconfirmed =
-                pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
+            let unconfirmed = pins.and_then(move |page| {
+                Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements), Arc::clone(&unproven))
+            });
             // Uploads come first: by the time that one has lost its row, its pin is here.
             let lists =
                 uploads.chain(lacking).chain(former).chain(unconfirmed).chain(stream::once(removed).try_flatten());
             Ok::<_, ClusterError>(lists.chain(stream::once(end)))
         };
         stream::once(lists).try_flatten().boxed()
+    }
+
+    /// The members whose statuses prove nothing now, except for one.
+    pub(super) async fn unproven_except(&self, except: PeerId) -> Result<BTreeSet<PeerId>, ClusterError> {
+        Ok(Box::pin(self.census.unsure(self.roster.relied_on_except(except).await?)).await.unproven)
     }
 
     pub(super) async fn can_lack_changes(&self) -> bool {
@@ -70,6 +78,7 @@ impl MainCluster {
     async fn needed_without_pin(
         self: Arc<Self>,
         is_behind: bool,
+        unproven: Option<PeerId>,
     ) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
         // A removal that the other lists have seen can have overtaken the pin that takes its place.
         let is_behind = is_behind || self.can_lack_changes().await;
@@ -85,13 +94,17 @@ impl MainCluster {
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
                 _ => is_behind.then(|| BEHIND.into()),
             };
-            Ok(Some((this.trash_to_keep(doubt).await?.chain(this.just_expired(|_| true)).boxed(), None)))
+            Ok(Some((this.trash_to_keep(doubt, unproven).await?.chain(this.just_expired(|_| true)).boxed(), None)))
         });
         Ok(lists.try_flatten().boxed())
     }
 
-    /// The trash, if there is a doubt about what is needed. A purge keeps it in any case.
-    async fn trash_to_keep(&self, doubt: Option<String>) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+    /// The trash, if there is a doubt about what is needed, or an unproven member. A purge keeps it in any case.
+    async fn trash_to_keep(
+        &self,
+        doubt: Option<String>,
+        unproven: Option<PeerId>,
+    ) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
         let is_purging = self.purging.try_lock().is_err();
         if !self.has_trash() {
             return Ok(stream::empty().boxed());
@@ -99,9 +112,8 @@ impl MainCluster {
         if doubt.is_none() && !is_purging {
             // A removed pin can share blocks with a copy that is being checked. No pin is known to need them, so a gap in the trash
             // stops no collection.
-            let unproven = Box::pin(self.health.unproven_except(self.parts.rpc.me())).await?;
-            let Some(reason) = unproven else { return Ok(stream::empty().boxed()) };
-            tracing::warn!("the content of the trash stays, because {reason}");
+            let Some(peer) = unproven else { return Ok(stream::empty().boxed()) };
+            tracing::warn!("the content of the trash stays, because {}", describe_unsure(&self.roster.title(&peer)));
         }
         if let Some(doubt) = &doubt {
             // What a cleanup or an import has removed stays by a list of its own.
@@ -140,11 +152,12 @@ impl MainCluster {
         self: Arc<Self>,
         mut pins: Vec<Pin>,
         replacements: Arc<Replacements>,
+        unproven: Arc<BTreeSet<PeerId>>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let stored = self.stored_without_pin(&pins, &replacements).await;
         let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
         pins.retain(|pin| asked.contains(&pin.cid));
-        let unconfirmed = self.unconfirmed(&pins).await?;
+        let unconfirmed = self.unconfirmed(&pins, &unproven).await?;
         Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
     }
 
@@ -164,7 +177,11 @@ impl MainCluster {
     }
 
     /// Those of these pins that have too few holders, or one that is unproven, or does not say that it has all of the content.
-    pub(super) async fn unconfirmed(&self, pins: &[Pin]) -> Result<BTreeSet<Cid>, ClusterError> {
+    pub(super) async fn unconfirmed(
+        &self,
+        pins: &[Pin],
+        unproven: &BTreeSet<PeerId>,
+    ) -> Result<BTreeSet<Cid>, ClusterError> {
         let placed: BTreeMap<Cid, Placement> =
             pins.iter().filter_map(|pin| Some((pin.cid, Placement::of(pin)?))).collect();
         if placed.is_empty() {
@@ -177,8 +194,7 @@ impl MainCluster {
             facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer) && !self.census.has_reported_damage(peer));
-        let unsure = Box::pin(self.health.unsure_of_copies(asked.keys().copied().filter(|peer| *peer != me))).await;
-        asked.retain(|peer, _| !unsure.unproven.contains(peer));
+        asked.retain(|peer, _| !unproven.contains(peer));
         let tally = self.census.take(Question::Details, asked).await;
         Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }

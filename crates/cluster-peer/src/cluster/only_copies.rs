@@ -49,6 +49,8 @@ impl MainCluster {
         let mut facts = self.roster.facts_of_present().await?;
         let mut others = self.census.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
         facts.members.retain(|member, _| others.contains(member));
+        let relied_on = others.iter().copied().filter(|other| self.roster.relies_on(other)).collect();
+        let unsure = Box::pin(self.census.unsure(relied_on)).await;
         let mut count = 0;
         let replacements = self.replacements()?;
         let is_any_away = placements.keys().any(|at| !is_its(at) && facts.copies(at) == 0);
@@ -74,7 +76,6 @@ impl MainCluster {
         }
         if count == 0 && is_member && !self.state.is_empty()? {
             let text = |other| format!("the other copies are not proven: see `ipfs-cluster-ctl health` about {other}");
-            let unsure = Box::pin(self.health.unsure_of_copies(others.into_iter())).await;
             doubts.extend(unsure.unproven.union(&unsure.warning).next().map(text));
         }
         if is_voter && self.parts.consensus.leadership() == Leadership::EveryPeer {

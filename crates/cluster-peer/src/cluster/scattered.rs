@@ -92,7 +92,7 @@ impl MainCluster {
     /// The pins of which no peer that answers has a copy. This reads the whole pinset.
     pub(super) async fn pins_without_copy(&self) -> Result<PageStream<Pin, ClusterError>, ClusterError> {
         let mut facts = self.roster.facts_of_present().await?;
-        facts.members.retain(|peer, _| self.health.matters(peer).unwrap_or(true));
+        facts.members.retain(|peer, _| self.roster.relies_on(peer));
         let census = self.census.clone();
         let present = self.roster.present().await?;
         let without_copy = move |pins: Vec<Pin>| {
@@ -113,7 +113,7 @@ impl MainCluster {
     /// The members on which the cluster relies, also those that are down.
     async fn storing_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         let mut members = &self.all_members().await? | &self.roster.missing().await?;
-        members.retain(|peer| self.health.matters(peer).unwrap_or(true));
+        members.retain(|peer| self.roster.relies_on(peer));
         Ok(members)
     }
 }

@@ -153,7 +153,8 @@ impl Worker for Ending {
         }
         let pins = replacements.successors().filter_map(|cid| cluster.state.get(&cid).transpose());
         let mut pins: Vec<Pin> = blocking(|| pins.collect::<Result<_, _>>())?;
-        let unconfirmed = cluster.unconfirmed(&pins).await?;
+        let unproven = cluster.unproven_except(cluster.parts.rpc.me()).await?;
+        let unconfirmed = cluster.unconfirmed(&pins, &unproven).await?;
         pins.retain(|pin| unconfirmed.contains(&pin.cid));
         // They are read again, because a pin can have been replaced meanwhile.
         cluster.pin_log.log_records(cluster.replacements()?.ended(&pins, cluster.parts.clock.now().wall)).await?;

@@ -111,7 +111,8 @@ impl MainCluster {
         let error = "the pinset can lack pins: it was removed by `state cleanup`";
         let removed = is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()));
         let compare = async |peer| {
-            let differs = self.health.matters(&peer)? && self.health.compare_pinset(peer).await == PinsetState::Differs;
+            let differs =
+                self.roster.relies_on(&peer) && self.health.compare_pinset(peer).await == PinsetState::Differs;
             let error = || format!("not all pins were checked, because {}", self.health.difference(&peer));
             Ok::<_, ClusterError>(differs.then(|| self.own_report(None, CheckResult::Failed, error())))
         };

@@ -1,8 +1,8 @@
 //! Checks, for a peer that leaves, that the other members also hold its pins that every member should hold.
 
 use super::Drainer;
+use crate::census::stores::{Unsure, describe_unsure};
 use crate::census::{Question, all_of};
-use crate::health::Unsure;
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
@@ -88,7 +88,8 @@ impl CommonPins {
     /// A member can have failed since its confirmations, also those of moved pins. So this waits while one is unproven, even one
     /// that drains. When one begins to warn, the pins of all members are confirmed again.
     async fn check_members(&mut self, drainer: Drainer<'_>) -> Result<Option<Waiting>, ClusterError> {
-        let Unsure { mut unproven, warning } = drainer.health.unsure_except(self.leaving).await?;
+        let Unsure { mut unproven, warning } =
+            drainer.census.unsure(drainer.roster.relied_on_except(self.leaving).await?).await;
         let mut awaited = unproven.pop_first();
         if awaited.is_none() {
             awaited = warning.difference(&self.warned).next().copied();
@@ -97,7 +98,7 @@ impl CommonPins {
                 (self.pages, self.question) = (Some(everywhere(&self.state)), new_question(drainer));
             }
         }
-        Ok(awaited.map(|peer| Waiting::without_pins(drainer.health.describe_unsure(&peer))))
+        Ok(awaited.map(|peer| Waiting::without_pins(describe_unsure(&drainer.roster.title(&peer)))))
     }
 
     /// A confirmation can be days old. So this asks for the status of all pins, and for new confirmations of those that a

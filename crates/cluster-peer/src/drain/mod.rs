@@ -14,7 +14,6 @@ pub(crate) use common::CommonPins;
 
 use crate::census::Census;
 use crate::cluster::Parts;
-use crate::health::Health;
 use crate::pinlog::Closed;
 use crate::placement::{Planner, Roster};
 use async_trait::async_trait;
@@ -106,7 +105,6 @@ pub(crate) struct Drainer<'a> {
     pub(crate) roster: &'a Roster,
     pub(crate) planner: &'a Planner,
     pub(crate) census: &'a Census,
-    pub(crate) health: &'a Health,
     pub(crate) host: &'a dyn Host,
 }
 

@@ -1,15 +1,15 @@
 //! Asks each member what only it can know. A question without an answer is a problem too, unless the member is of a
 //! kind that cannot answer it.
 
-use super::{Health, REPORT_TIMEOUT};
+use super::Health;
+use crate::census::stores::{REPORT_TIMEOUT, Report, Stores, Warning};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::{Backups, Cluster, IPFSConnector, PinTracker, RpcError, Target};
+use cluster_component::rpc::{Backups, Cluster, Target};
 use cluster_component::tasks::SharedBlocking;
 use cluster_component::worker::Workers;
 use cluster_core::allocate::facts::Facts;
 use cluster_types::backup::BackupHealth;
-use cluster_types::integrity::SEARCHING;
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::store::{Batch, Table};
 use cluster_types::{Condition, PeerId, RepoStat, ScrubProgress};
@@ -36,14 +36,6 @@ const PROBE: &[u8] = b"probe";
 
 const REPORTED_DAMAGE: &str = "a garbage collection has found a damaged copy, which a Go peer does not repair: run `ipfs pin \
                                verify` at its daemon, add that content again, and repeat `ipfs-cluster-ctl ipfs gc`";
-
-/// The members whose statuses can be wrong.
-pub(crate) struct Unsure {
-    /// They are checking all their copies, or do not answer about their disks. Other peers keep what their repairs can need.
-    pub(crate) unproven: BTreeSet<PeerId>,
-    /// Their daemons have a warning, which can last.
-    pub(crate) warning: BTreeSet<PeerId>,
-}
 
 impl Health {
     /// The problems of this peer that others cannot see.
@@ -94,9 +86,8 @@ impl Health {
     /// What this peer, and the others that are up, say about themselves. One that is known to be silent is not asked.
     pub(super) async fn evidence(&self, facts: &Facts) -> Vec<Problem> {
         let me = self.rpc.me();
-        let up = Vec::from_iter(
-            facts.up().copied().filter(|peer| !self.rpc.is_silent(peer) && self.matters(peer).unwrap_or(true)),
-        );
+        let up =
+            Vec::from_iter(facts.up().copied().filter(|peer| !self.rpc.is_silent(peer) && self.roster.relies_on(peer)));
         let others = up.iter().copied().filter(|peer| *peer != me);
         let (of_peers, of_stores, of_backups) = futures::join!(
             join_all([me].into_iter().chain(others).map(|peer| self.of_peer(peer))),
@@ -112,33 +103,8 @@ impl Health {
     async fn of_backups(&self, peer: PeerId) -> Vec<Problem> {
         let problem = |text: String| Problem::new(ProblemKind::Backups, format!("{text:.PROBLEM_CHARS_MAX$}"));
         let judge = |backups: BackupHealth| backups.problems.into_iter().take(PROBLEMS_MAX).map(problem).collect();
-        self.ask(peer, "backups", self.rpc.call::<Backups::Health>(Target::Peer(peer), ()), judge).await
-    }
-
-    pub(crate) fn describe_unsure(&self, peer: &PeerId) -> String {
-        format!("{} is not sure of its copies: see `ipfs-cluster-ctl health`", self.title(peer))
-    }
-
-    /// Those of these peers that can have lost copies which their statuses still count.
-    pub(crate) async fn unsure_of_copies(&self, peers: impl Iterator<Item = PeerId>) -> Unsure {
-        let ask = async |peer| (peer, self.of_stores(peer).await);
-        let answers = join_all(peers.filter(|peer| self.matters(peer).unwrap_or(true)).map(ask)).await;
-        let with = |kind| {
-            let found = answers.iter().filter(|(_, problems)| problems.iter().any(|problem| problem.kind == kind));
-            found.map(|(peer, _)| *peer).collect()
-        };
-        Unsure { unproven: with(ProblemKind::NoEvidence), warning: with(ProblemKind::DaemonWarning) }
-    }
-
-    /// The same for the members that are up, except for one.
-    pub(crate) async fn unsure_except(&self, except: PeerId) -> Result<Unsure, ClusterError> {
-        let facts = self.roster.facts_of_present().await?;
-        Ok(self.unsure_of_copies(facts.up().copied().filter(|peer| *peer != except)).await)
-    }
-
-    /// Describes one of those that is unproven.
-    pub(crate) async fn unproven_except(&self, except: PeerId) -> Result<Option<String>, ClusterError> {
-        Ok(self.unsure_except(except).await?.unproven.first().map(|peer| self.describe_unsure(peer)))
+        let report = self.census.report(self.rpc.call::<Backups::Health>(Target::Peer(peer), ())).await;
+        self.judge(peer, "backups", report, judge)
     }
 
     async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {
@@ -149,49 +115,51 @@ impl Health {
             } else {
                 problem.kind
             };
-            Problem::new(kind, format!("{} reports: {:.PROBLEM_CHARS_MAX$}", self.title(&peer), problem.text))
+            Problem::new(kind, format!("{} reports: {:.PROBLEM_CHARS_MAX$}", self.roster.title(&peer), problem.text))
         };
         let judge = |problems: Vec<Problem>| match peer == self.rpc.me() {
             true => problems,
             false => problems.into_iter().take(PROBLEMS_MAX).map(of_other).collect(),
         };
-        self.ask(peer, "own state", self.rpc.call::<Cluster::OwnProblems>(Target::Peer(peer), ()), judge).await
+        let report = self.census.report(self.rpc.call::<Cluster::OwnProblems>(Target::Peer(peer), ())).await;
+        self.judge(peer, "own state", report, judge)
     }
 
     async fn of_stores(&self, peer: PeerId) -> Vec<Problem> {
-        let at = Target::Peer(peer);
-        let name = self.title(&peer);
-        let reported = |texts: Vec<String>| texts.iter().take(PROBLEMS_MAX).map(|text| warning(&name, text)).collect();
-        let answers = futures::join!(
-            self.ask(peer, "free space", self.rpc.call::<IPFSConnector::RepoStat>(at, ()), |it| fullness(&name, it)),
-            self.ask(peer, "scrub", self.rpc.call::<PinTracker::Scrub>(at, ()), |it| scrub_problems(&name, &it)),
-            self.ask(peer, "disks", self.rpc.call::<IPFSConnector::Warnings>(at, ()), reported),
-        );
-        let damage = self.census.has_reported_damage(&peer).then(|| REPORTED_DAMAGE.to_owned());
-        [<[_; 3]>::from(answers).concat(), reported(Vec::from_iter(damage))].concat()
+        let Stores { space, scrub, warnings, has_reported_damage } = self.census.stores(peer).await;
+        let name = self.roster.title(&peer);
+        let reported = |all: Vec<Warning>| all.iter().take(PROBLEMS_MAX).map(|it| warning(&name, it)).collect();
+        let damage = has_reported_damage.then(|| REPORTED_DAMAGE.to_owned().into());
+        [
+            self.judge(peer, "free space", space, |it| fullness(&name, it)),
+            self.judge(peer, "scrub", scrub, |it| scrub_problems(&name, &it)),
+            self.judge(peer, "disks", warnings, reported),
+            reported(Vec::from_iter(damage)),
+        ]
+        .concat()
     }
 
-    /// Judges the answer of a peer about a `subject`.
-    async fn ask<T>(
+    /// The problems in the report of a peer about a `subject`.
+    fn judge<T>(
         &self,
         peer: PeerId,
         subject: &str,
-        question: impl Future<Output = Result<T, RpcError>>,
-        judge: impl FnOnce(T) -> Vec<Problem>,
+        report: Report<T>,
+        problems: impl FnOnce(T) -> Vec<Problem>,
     ) -> Vec<Problem> {
-        let reason = match in_time(&*self.clock, REPORT_TIMEOUT, question).await {
-            Some(Ok(answer)) => return judge(answer),
-            Some(Err(error)) if error.is_unknown_call() => return Vec::new(),
-            Some(Err(error)) => error.to_string(),
-            None => format!("no answer within {REPORT_TIMEOUT:?}; a disk can hang"),
+        let reason = match report {
+            Report::Given(said) => return problems(said),
+            Report::Unsupported => return Vec::new(),
+            Report::Failed(error) => error.to_string(),
+            Report::Late => format!("no answer within {REPORT_TIMEOUT:?}; a disk can hang"),
         };
-        let text = format!("{} does not report its {subject}: {reason:.PROBLEM_CHARS_MAX$}", self.title(&peer));
+        let text = format!("{} does not report its {subject}: {reason:.PROBLEM_CHARS_MAX$}", self.roster.title(&peer));
         vec![Problem::new(ProblemKind::NoEvidence, text)]
     }
 }
 
-fn warning(name: &str, text: &str) -> Problem {
-    let kind = if text == SEARCHING { ProblemKind::NoEvidence } else { ProblemKind::DaemonWarning };
+fn warning(name: &str, Warning { text, is_doubt }: &Warning) -> Problem {
+    let kind = if *is_doubt { ProblemKind::NoEvidence } else { ProblemKind::DaemonWarning };
     Problem::new(kind, format!("at {name}, {text:.PROBLEM_CHARS_MAX$}"))
 }
 
@@ -213,16 +181,4 @@ fn scrub_problems(name: &str, scrub: &ScrubProgress) -> Vec<Problem> {
         Problem::new(ProblemKind::NoEvidence, text)
     };
     scrub.is_overdue.then(problem).into_iter().chain(scrub.has_untraced_damage.then(untraced)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_connector_that_searches_for_damage_gives_no_evidence() {
-        let kinds = [SEARCHING, "the disk is empty"].map(|text| warning("peer1", text).kind);
-
-        assert_eq!(kinds, [ProblemKind::NoEvidence, ProblemKind::DaemonWarning]);
-    }
 }

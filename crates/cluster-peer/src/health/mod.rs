@@ -6,9 +6,8 @@ mod copies;
 mod evidence;
 mod problems;
 
-pub(crate) use evidence::Unsure;
-
 use crate::census::Census;
+use crate::census::stores::REPORT_TIMEOUT;
 use crate::cluster::{ClusterConfig, Parts, late};
 use crate::follow::FollowedNames;
 use crate::placement::{Planner, Roster};
@@ -28,9 +27,6 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The timeout for a member's report.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often two pinsets are compared before they count as different. A change takes a moment to reach all peers.
 const COMPARED_MAX: usize = 5;

@@ -45,19 +45,19 @@ impl Health {
             add(ProblemKind::PinsetDiffers, error.to_string());
         }
         for (peer, member) in peers.iter().filter_map(|member| Some((member.peer?, member))) {
-            let name = self.title(&peer);
+            let name = self.roster.title(&peer);
             if let Err(error) = self.check_not_foreign(&peer) {
                 add(ProblemKind::MemberMissing, error.to_string());
             } else if member.state == Presence::Missing {
                 let advice = "start it again, or remove it with `ipfs-cluster-ctl peers rm`";
                 add(ProblemKind::MemberMissing, format!("{name} is missing: {advice}"));
-            } else if self.rpc.is_silent(&peer) && self.matters(&peer)? {
+            } else if self.rpc.is_silent(&peer) && self.roster.relies_on(&peer) {
                 let advice = "requests skip it until it does: check its process and its network";
                 add(ProblemKind::MemberSilent, format!("{name} does not answer, and {advice}"));
-            } else if facts.of(&peer).reach != Reach::Up && self.matters(&peer)? {
+            } else if facts.of(&peer).reach != Reach::Up && self.roster.relies_on(&peer) {
                 let advice = "its copies do not count until the daemon runs, and accepts the requests of its peer";
                 add(ProblemKind::DaemonDown, format!("the IPFS daemon of {name} does not answer: {advice}"));
-            } else if uncompared.contains(&peer) && self.matters(&peer)? {
+            } else if uncompared.contains(&peer) && self.roster.relies_on(&peer) {
                 add(ProblemKind::NoEvidence, format!("cannot compare the pinset with that of {name}: see its log"));
             }
             if member.pinset == PinsetState::Differs {
@@ -65,7 +65,7 @@ impl Health {
             }
         }
         for group in facts.sharing().into_iter().filter(|group| group.iter().any(|peer| self.roster.is_voter(peer))) {
-            let names = group.iter().map(|peer| self.title(peer)).collect::<Vec<_>>().join(" and ");
+            let names = group.iter().map(|peer| self.roster.title(peer)).collect::<Vec<_>>().join(" and ");
             let advice = "give each its own (ipfs_connector.ipfshttp.node_multiaddress)";
             add(ProblemKind::DaemonShared, format!("{names} use one IPFS daemon, and count as one copy: {advice}"));
         }
@@ -81,7 +81,7 @@ impl Health {
         Err(ClusterError::Invalid(format!(
             "{} is in another cluster now, and each can have pins that the other lacks: see \
              \"A member is in another cluster\" in docs/operations/recovery.md",
-            self.title(peer)
+            self.roster.title(peer)
         )))
     }
 
@@ -100,7 +100,7 @@ impl Health {
                  docs/operations/recovery.md"
             }
         };
-        format!("{} has a different pinset than this peer: {advice}", self.title(peer))
+        format!("{} has a different pinset than this peer: {advice}", self.roster.title(peer))
     }
 
     /// Whether this peer has no pins since a cleanup.
@@ -164,19 +164,5 @@ impl Health {
         });
         let partial = "not all queued pins were examined, because they are very many, or a peer is slow or cannot list them: ask again later";
         Ok(counted.chain(copies.is_partial.then(|| Problem::new(ProblemKind::NoEvidence, partial))).collect())
-    }
-
-    /// Whether the cluster relies on a peer. It does not on followers without pins, which other people run.
-    pub(crate) fn matters(&self, peer: &PeerId) -> Result<bool, ClusterError> {
-        let is_own = *peer == self.rpc.me() || self.roster.is_voter(peer);
-        Ok(is_own || self.planner.allocated_to(&[*peer].into())? > 0)
-    }
-
-    /// The name and the ID of a peer.
-    pub(super) fn title(&self, peer: &PeerId) -> String {
-        match self.roster.name_of(peer) {
-            name if name.is_empty() => peer.to_string(),
-            name => format!("{name} ({peer})"),
-        }
     }
 }

@@ -317,6 +317,26 @@ impl Roster {
         if name.is_empty() { stored() } else { name }
     }
 
+    /// The name and the ID of a peer.
+    pub(crate) fn title(&self, peer: &PeerId) -> String {
+        match self.name_of(peer) {
+            name if name.is_empty() => peer.to_string(),
+            name => format!("{name} ({peer})"),
+        }
+    }
+
+    /// Whether the cluster can rely on a peer. It does not on followers without pins, which other people run.
+    pub(crate) fn relies_on(&self, peer: &PeerId) -> bool {
+        let can_have_pins = || self.state.placements().map_or(true, |all| all.keys().any(|at| at.peers.contains(peer)));
+        *peer == self.me || self.is_voter(peer) || can_have_pins()
+    }
+
+    /// Those of them that are up, except for one.
+    pub(crate) async fn relied_on_except(&self, except: PeerId) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let facts = self.facts_of_present().await?;
+        Ok(facts.up().copied().filter(|peer| *peer != except && self.relies_on(peer)).collect())
+    }
+
     /// The facts about the members that are present. This does not read the datastore.
     pub(crate) async fn facts_of_present(&self) -> Result<Facts, ClusterError> {
         let (mut members, pings) = (self.consensus.peers().await?, self.pings());
