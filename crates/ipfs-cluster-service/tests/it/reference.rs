@@ -2,7 +2,7 @@
 //! its programs.
 
 use crate::crdt_cluster::{ALONE, all_see, can_choose, lists, places, talkative, until};
-use crate::peer::{Peer, READY};
+use crate::peer::{Peer, READY, look_again, service};
 use crate::pins::cid;
 use crate::place::Place;
 use serde_json::Value;
@@ -199,10 +199,11 @@ impl Expiring {
         Self { peers, ours, _first: first, items, expired_at }
     }
 
-    /// Nothing shows that a peer has decided against a removal.
-    fn pins_at(&self, after_expiry: Duration) -> usize {
-        std::thread::sleep((self.expired_at + after_expiry).saturating_duration_since(Instant::now()));
-        pinset(&self.peers[1]).len()
+    /// Waits for something that the first of our peers does after the grace.
+    fn wait_for(&self, event: &str, has_happened: impl Fn(&Peer) -> bool) {
+        while !has_happened(&self.peers[1]) {
+            look_again(self.expired_at + Self::GRACE, format_args!("{event}"));
+        }
     }
 }
 
@@ -220,7 +221,8 @@ fn proc_a_peer_of_the_reference_delays_an_expiry_and_is_not_outvoted_on_a_pin_th
     cluster.peers[1] = cluster.ours[0].start();
     cluster.peers[2] = cluster.ours[1].start();
 
-    assert_eq!(cluster.pins_at(Expiring::GRACE * 2 / 3), 40);
+    cluster.wait_for("a removal", |peer| pinset(peer).len() < 40);
+    assert!(cluster.expired_at.elapsed() > Expiring::GRACE * 2 / 3);
     let pins = until(&cluster.peers[1], &["pin", "ls"], |pins| ending.iter().all(|item| !pins.contains(item)));
     assert!(renewed.iter().all(|item| pins.contains(item)), "{pins}");
 }
@@ -237,9 +239,50 @@ fn proc_a_peer_of_the_reference_confirms_no_expiry_while_a_member_that_can_have_
     until(&cluster.peers[0], &["pin", "ls"], |pins| pins.matches("Exp: ∞").count() == 40);
     assert!(cluster.peers[2].stop().success());
 
-    cluster.peers[1] = cluster.ours[0].start();
+    let mut debugging = service();
+    debugging.args(["--loglevel", "cluster:debug"]);
+    cluster.peers[1] = Peer::start_by(debugging, cluster.ours[0].path(), &[], READY);
 
-    assert_eq!(cluster.pins_at(Expiring::GRACE + Duration::from_secs(15)), 40);
+    let keeps_all =
+        |line: &String| line.contains("confirm that they were not renewed") && line.contains(r#""pins":40"#);
+    cluster.wait_for("a round that keeps all pins", |peer| peer.said_since().iter().any(keeps_all));
+    assert_eq!(pinset(&cluster.peers[1]).len(), 40);
+}
+
+#[test]
+fn proc_an_expired_pin_is_not_collected_while_a_peer_of_the_reference_can_have_its_renewal_in_a_batch() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, _) = mixed_places(theirs());
+    first.configure(&[], |file| file["cluster"]["state_sync_interval"] = "2s".into());
+    let place = Place::new(&["--embedded"], "127.0.0.2");
+    place.configure(std::slice::from_ref(&first.address), talkative);
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let peer = place.start();
+    can_choose(&peer, 2);
+    until(&peer, &["--enc", "json", "state"], |state| state.contains(&first.id));
+    let add = |text: &str, holder: &str, life: &str| {
+        let file = place.path().join(text);
+        std::fs::write(&file, text).expect("written");
+        let file = file.display().to_string();
+        let placed = ["--replication", "1", "--allocations", holder, "--expire-in", life];
+        crate::embedded::add(&peer, &[&placed[..], &["--cid-version", "1", &file]].concat())
+    };
+    let removed = add("removed", &place.id, "1h");
+    assert_eq!(peer.ctl(&["pin", "rm", &removed]).code, 0);
+    let expired = add("expired", &place.id, "10s");
+    let at_theirs = add("at the reference", &first.id, "10s");
+    let ends_at = Instant::now() + Duration::from_secs(10) + Expiring::GRACE;
+    while !pinset(&peer).is_empty() {
+        look_again(ends_at, format_args!("the expiry"));
+    }
+
+    let collected = peer.ctl(&["ipfs", "gc"]);
+
+    assert!(collected.stdout.contains(&removed), "{collected:?}");
+    assert_eq!(crate::embedded::get(&peer, &format!("/ipfs/{expired}")), b"expired");
+    assert!(collected.stdout.contains(&format!("only copy of {at_theirs}")), "{collected:?}");
 }
 
 #[test]
