@@ -456,7 +456,7 @@ impl IpfsConnector for Embedded {
     /// root alone proves nothing: a direct pin or a shard can have kept it.
     async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
         let (root, depth) = (pin.cid, depth_of(pin.max_depth));
-        match self.node.blocking(move |node| node.first_missing(root, depth)).await? {
+        match self.node.blocking(move |node| node.first_missing(root, depth, None)).await? {
             Some(block) => Err(ConnectorError::NotFound(format!("the block {block} is not stored"))),
             None => Ok(()),
         }

@@ -11,7 +11,6 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_types::{Cid, Pin};
 use dag::check::{CheckWalk, Checked};
-use dag::links::Walk;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
@@ -197,26 +196,34 @@ impl Node {
             return Ok(());
         }
         let mut after = None;
-        while let Some(last) = self.blocking(move |node| node.trace_some(after)).await? {
+        let checked = Checked::default();
+        let step = |after, checked: Checked| self.blocking(move |node| node.trace_some(after, &checked));
+        while let Some(last) = step(after, checked.clone()).await? {
             after = Some(last);
         }
         self.blocking(move |node| node.store.traced(damages)).await
     }
 
     /// Traces the next pins. Returns the last of them.
-    fn trace_some(&self, after: Option<Cid>) -> Result<Option<Cid>, ConnectorError> {
+    fn trace_some(&self, after: Option<Cid>, checked: &Checked) -> Result<Option<Cid>, ConnectorError> {
         let pins = self.pins.page(after.as_ref(), TRACED_AT_ONCE).map_err(BlockError::from)?;
         let mut damaged = Vec::new();
         for Held { cid, depth, .. } in pins.iter().filter(|held| !held.is_damaged) {
-            damaged.extend(self.first_missing(*cid, *depth)?.map(|_| *cid));
+            damaged.extend(self.first_missing(*cid, *depth, Some(checked.clone()))?.map(|_| *cid));
         }
         self.note_damaged(damaged)?;
         Ok(pins.last().map(|held| held.cid))
     }
 
-    /// Returns a block of a DAG that is known to be missing or damaged. Only blocks with links are read.
-    pub(crate) fn first_missing(&self, root: Cid, depth: Option<u32>) -> Result<Option<cid::Cid>, BlockError> {
-        let mut walk = Walk::to_depth(*root, depth);
+    /// Returns a block of a DAG that is known to be missing or damaged. Only blocks with links are read, except for those that
+    /// are `checked`.
+    pub(crate) fn first_missing(
+        &self,
+        root: Cid,
+        depth: Option<u32>,
+        checked: Option<Checked>,
+    ) -> Result<Option<cid::Cid>, BlockError> {
+        let mut walk = CheckWalk::new(*root, depth, checked);
         while let Some(cid) = walk.next() {
             let Some(present) = self.store.look_up(&cid)? else { return Ok(Some(cid)) };
             if !present.leaf && cid.codec() != dag::RAW {
@@ -226,6 +233,7 @@ impl Node {
                 }
             }
         }
+        walk.found_whole();
         Ok(None)
     }
 }

@@ -94,7 +94,7 @@ impl Node {
             }
             // Damage that was noticed meanwhile may have been traced before this pin had its row.
             if node.store.damages() != damages
-                && let Some(block) = node.first_missing(cid, depth_of(max_depth))?
+                && let Some(block) = node.first_missing(cid, depth_of(max_depth), None)?
             {
                 node.note_damaged([cid])?;
                 return Err(BlockError::Damaged(block).into());
