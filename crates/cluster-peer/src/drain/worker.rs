@@ -17,6 +17,9 @@ use std::time::Duration;
 /// The wait between two measurements. After a long one, the wait is longer, too.
 const MEASURED_EVERY: Duration = Duration::from_secs(2);
 
+/// The same for a drained peer while the pinset does not change. Another member can still lose its copies.
+const DRAINED_MEASURED_EVERY: Duration = Duration::from_secs(10);
+
 /// The rest after a measurement, as a multiple of its duration.
 const REST: u32 = 10;
 
@@ -57,8 +60,8 @@ impl Drainer<'_> {
     }
 
     /// Returns when other peers hold everything that this one does; or, if there is a time limit, when that is over or
-    /// nothing more can be handed over. A peer that stays a member goes on measuring, because a new pin can need blocks that
-    /// only it has. The result is the time at which the last measurement began.
+    /// nothing more can be handed over. A peer that stays a member goes on measuring, because a new pin, or the repair of another
+    /// member, can need blocks that only it has. The result is the time at which the last measurement began.
     async fn hand_over(self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) -> Duration {
         let clock = &*self.parts.clock;
         let mut machine = HandOver::new(drain, clock.now().mono, limit);
@@ -67,14 +70,14 @@ impl Drainer<'_> {
         let mut drained_with = None;
         loop {
             let pinset = self.parts.consensus.state().digest().ok();
-            if drained_with.is_some() && pinset == drained_with {
+            let now = clock.now().mono;
+            if drained_with.as_ref().is_some_and(|(with, until)| *with == pinset && now < *until) {
                 sleep(clock, MEASURED_EVERY).await;
                 continue;
             }
             let was_drained = drained_with.take().is_some();
-            let now = clock.now().mono;
             let time_left = machine.time_left(now).map(|time| time + OVERTIME);
-            let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common, was_drained)).await;
+            let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common)).await;
             match measured.unwrap_or(Err(ClusterError::NotReady("the peers have not answered in time"))) {
                 Ok(measured) => {
                     record.inspect(|record| record.succeeded());
@@ -98,7 +101,9 @@ impl Drainer<'_> {
                     *self.own.progress.lock() = progress;
                     match next {
                         Next::Measure => {}
-                        Next::Drained if limit.is_none() && !drain.removes => drained_with = pinset,
+                        Next::Drained if limit.is_none() && !drain.removes => {
+                            drained_with = Some((pinset, now + DRAINED_MEASURED_EVERY))
+                        }
                         _ => return now,
                     }
                 }
@@ -133,7 +138,6 @@ impl Drainer<'_> {
         machine: &HandOver,
         now: Duration,
         common: &mut CommonPins,
-        was_drained: bool,
     ) -> Result<Measured, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
         let allocated = self.allocated_here()?;
@@ -143,7 +147,7 @@ impl Drainer<'_> {
             tracker.catch_up().await;
         }
         let surplus = tracker.surplus().await?;
-        let is_rest_done = allocated == 0 && surplus.pins == 0 && !was_drained;
+        let is_rest_done = allocated == 0 && surplus.pins == 0;
         let shared = common.check(self, &BTreeSet::new(), is_rest_done).await?;
         let Obstacles { waiting, movable, lacks_peers } =
             if allocated > 0 { self.planner.examine(self.parts.rpc.me()).await? } else { Obstacles::default() };

@@ -6,7 +6,7 @@ use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports
 use cluster_component::ports::{Clock, PubSub, Topic};
 use cluster_types::health::Presence;
 use cluster_types::rebalance::RebalanceOrder;
-use cluster_types::{ClusterHealth, Condition, DrainOrder, Pin, PinOptions};
+use cluster_types::{ClusterHealth, Condition, DrainOrder, DrainState, Pin, PinOptions};
 use std::time::Duration;
 
 fn repinning(copies: i32) -> Setup {
@@ -284,6 +284,29 @@ fn removal_during_a_search_for_damage(copies: i32, is_member_draining: bool) {
     staying.hold_checks(cid(1), false);
     cluster.run(900);
     assert!(cluster.is_removed(1));
+}
+
+#[test]
+fn a_drained_peer_drains_again_while_a_member_searches_for_damage() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    let drained = cluster.id(1);
+    let state =
+        |order| cluster.ask(1, move |c| async move { c.peer_drain(drained, order).await }).expect("progress").state;
+    cluster.pin(0, 1);
+    cluster.run(5);
+    state(Some(DrainOrder::Drain));
+    cluster.run(60);
+    assert_eq!(state(None), DrainState::Drained);
+
+    let staying = &cluster.peers[0].daemon;
+    staying.hold_checks(cid(1), true);
+    staying.report(cluster_component::component::Damage::Untraced);
+    cluster.run(20);
+    assert_eq!(state(None), DrainState::Draining);
+
+    staying.hold_checks(cid(1), false);
+    cluster.run(900);
+    assert_eq!(state(None), DrainState::Drained);
 }
 
 #[test]
