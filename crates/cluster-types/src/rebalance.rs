@@ -40,6 +40,14 @@ pub struct Rebalance {
     pub peers: Vec<Rebalanced>,
 }
 
+impl Rebalance {
+    /// Whether it has ended, and all copies have moved. A peer that has restarted meanwhile does not know that.
+    #[must_use]
+    pub fn has_succeeded(&self) -> bool {
+        self.started_at.is_some() && !self.running && self.pins_done >= self.pins
+    }
+}
+
 /// One peer in a [`Rebalance`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -52,4 +60,19 @@ pub struct Rebalanced {
     pub free_before: u64,
     /// Its free space in bytes after all moves.
     pub free_after: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rebalance_succeeds_only_if_it_is_known_to_have_moved_all_copies() {
+        let ended =
+            |pins_done| Rebalance { started_at: Some(Timestamp::ZERO), pins: 2, pins_done, ..Rebalance::default() };
+
+        assert!(ended(2).has_succeeded());
+        assert!(!ended(1).has_succeeded());
+        assert!(!Rebalance::default().has_succeeded(), "the report after a restart");
+    }
 }

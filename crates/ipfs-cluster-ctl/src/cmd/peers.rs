@@ -107,8 +107,7 @@ async fn rebalance(client: &Client, encoding: Encoding) -> Result<(), Failure> {
     }
     bar.done();
     report.show(encoding);
-    // A peer that has restarted meanwhile has no report.
-    if report.started_at.is_none() || report.pins_done < report.pins {
+    if !report.has_succeeded() {
         return Err(Failure::local("rebalancing", "not all copies have moved: see `ipfs-cluster-ctl jobs`, and retry"));
     }
     Ok(())

@@ -289,7 +289,7 @@ impl Text for Rebalance {
         if self.pins_late > 0 {
             line!(out, "Not complete yet: {}", self.pins_late);
         }
-        let has_failed = self.started_at.is_some() && !self.running && self.pins_done < self.pins;
+        let has_failed = self.started_at.is_some() && !self.running && !self.has_succeeded();
         // The free space is that of the plan.
         for peer in self.peers.iter().filter(|_| !has_failed) {
             let (before, after) = (human::bytes(peer.free_before), human::bytes(peer.free_after));
