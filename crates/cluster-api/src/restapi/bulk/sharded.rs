@@ -22,8 +22,6 @@ const WITHOUT_ROOT: &str = "this part of sharded content is pinned only with its
 pub(super) struct Sharded {
     /// For each root and part. It is empty after a success.
     errors: BTreeMap<Cid, String>,
-    /// The parts that belong to content which has another form by now, unless their lines name their roots.
-    unused: BTreeSet<Cid>,
     /// The last line that has pinned each root.
     lines: BTreeMap<Cid, u64>,
 }
@@ -60,7 +58,9 @@ impl Sharded {
             }
         }
         if !unused_lists.is_empty() {
-            all.unused = blocking(|| parts_of(&unused_lists, parts));
+            blocking(|| parts_of(&unused_lists, parts))
+                .into_iter()
+                .for_each(|part| _ = all.errors.entry(part).or_default());
         }
         all
     }
@@ -68,12 +68,8 @@ impl Sharded {
     /// The error for the line of a root or a part. Content that was `extended` in another form does not need its listed parts.
     pub(super) fn error(&self, cid: &Cid, extended: Option<&Requests>) -> Option<&str> {
         let owners = extended.iter().flat_map(|all| all.by_owner.keys());
-        let roots = Vec::from_iter(owners.filter_map(Owner::as_sharded).map(|(root, _)| root));
-        match [cid].into_iter().chain(&roots).find_map(|cid| self.errors.get(cid)) {
-            Some(error) => Some(error.as_str()).filter(|error| !error.is_empty()),
-            None if roots.is_empty() && self.unused.contains(cid) => None,
-            None => Some(WITHOUT_ROOT),
-        }
+        let of_root = owners.filter_map(Owner::as_sharded).find_map(|(root, _)| self.errors.get(&root));
+        Some(self.errors.get(cid).or(of_root).map_or(WITHOUT_ROOT, String::as_str)).filter(|error| !error.is_empty())
     }
 
     /// Whether a later line than this one has given a CID its options.
@@ -83,23 +79,18 @@ impl Sharded {
 }
 
 /// These lists and their shards, for lines that name no owners, as those of the reference. The block of a list can be gone, but each
-/// shard refers to the one before it, and their order gives its CID. A shared shard refers only to that of its last upload. So if no order
-/// gives a list, any shard can belong to it.
-fn parts_of(lists: &BTreeSet<Cid>, parts: &BTreeMap<Cid, Pin>) -> BTreeSet<Cid> {
+/// shard refers to the one before it, and their order gives its CID.
+fn parts_of(lists: &BTreeSet<Cid>, parts: &BTreeMap<Cid, Pin>) -> Vec<Cid> {
     let shards = || parts.values().filter(|part| part.kind == PinType::Shard);
     let have_next = BTreeSet::from_iter(shards().filter_map(|shard| shard.reference));
-    let mut found = lists.clone();
-    let mut unknown = lists.clone();
+    let mut found = Vec::from_iter(lists.iter().copied());
     for last in shards().filter(|shard| !have_next.contains(&shard.cid)) {
         let chain = successors(Some(last), |shard| parts.get(&shard.reference?));
         let mut links = Vec::from_iter(chain.take(LINKS_MAX).map(|shard| *shard.cid));
         links.reverse();
-        if unknown.remove(&Cid(dag::shard::node(&links).cid)) {
+        if lists.contains(&Cid(dag::shard::node(&links).cid)) {
             found.extend(links.into_iter().map(Cid));
         }
-    }
-    if !unknown.is_empty() {
-        found.extend(shards().map(|shard| shard.cid));
     }
     found
 }
@@ -109,26 +100,15 @@ mod tests {
     use super::*;
     use cluster_testkit::chance::numbered_cid;
 
-    fn shard((number, before): (u64, Option<u64>)) -> (Cid, Pin) {
-        let pin = Pin::new(numbered_cid(number), Default::default());
-        (pin.cid, Pin { kind: PinType::Shard, reference: before.map(numbered_cid), ..pin })
-    }
-
     #[test]
     fn shards_without_owners_belong_to_the_list_that_their_order_gives() {
+        let shard = |(number, before): (u64, Option<u64>)| {
+            let pin = Pin::new(numbered_cid(number), Default::default());
+            (pin.cid, Pin { kind: PinType::Shard, reference: before.map(numbered_cid), ..pin })
+        };
         let parts = BTreeMap::from([(1, None), (2, Some(1)), (3, Some(1)), (4, Some(4)), (5, Some(4))].map(shard));
         let list = Cid(dag::shard::node(&[*numbered_cid(1), *numbered_cid(2)]).cid);
 
-        assert_eq!(parts_of(&[list].into(), &parts), [list, numbered_cid(1), numbered_cid(2)].into());
-    }
-
-    #[test]
-    fn a_shard_that_refers_to_one_of_another_root_belongs_to_both_lists() {
-        let parts = BTreeMap::from([(1, None), (2, None), (3, Some(2))].map(shard));
-        let list = Cid(dag::shard::node(&[*numbered_cid(1), *numbered_cid(3)]).cid);
-
-        let found = parts_of(&[list].into(), &parts);
-
-        assert!(found.is_superset(&[list, numbered_cid(1), numbered_cid(3)].into()), "{found:?}");
+        assert_eq!(parts_of(&[list].into(), &parts), [list, numbered_cid(1), numbered_cid(2)]);
     }
 }
