@@ -94,7 +94,8 @@ impl MainCluster {
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
                 _ => is_behind.then(|| BEHIND.into()),
             };
-            Ok(Some((this.trash_to_keep(doubt, unproven).await?.chain(this.just_expired(|_| true)).boxed(), None)))
+            let expired = this.just_expired().map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
+            Ok(Some((this.trash_to_keep(doubt, unproven).await?.chain(expired).boxed(), None)))
         });
         Ok(lists.try_flatten().boxed())
     }

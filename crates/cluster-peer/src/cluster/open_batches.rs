@@ -7,21 +7,18 @@
 //! ```
 
 use super::MainCluster;
+use crate::placement::BATCHED_WITHIN;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
 use cluster_types::trash::Removed;
 use cluster_types::{Cid, PeerId, Pin, Timestamp, Waiting};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 const PREFIX: &[u8] = b"sent/";
-
-/// A pin takes seconds, or as long as a batch. This also limits the number of rows.
-const KEPT: Duration = Duration::from_secs(5 * 60);
 
 impl MainCluster {
     /// The sender of a stream is not known, so all count while any peer needs the bridge.
@@ -42,7 +39,7 @@ impl MainCluster {
         let mut ended = Batch::new();
         blocking(|| {
             self.parts.store.scan_prefix(Table::Peer, PREFIX, &mut |key, _| {
-                match read(key).filter(|(at, _)| now.saturating_since(*at) < KEPT) {
+                match read(key).filter(|(at, _)| now.saturating_since(*at) < BATCHED_WITHIN) {
                     Some((_, root)) => roots.push(root),
                     None => ended.delete(Table::Peer, key.to_vec()),
                 }
@@ -53,35 +50,26 @@ impl MainCluster {
         Ok(roots)
     }
 
-    /// The chosen ones of the pins that have expired so recently that a renewal can be on its way.
-    pub(super) fn just_expired(
-        &self,
-        is_chosen: impl Fn(&Pin) -> bool + Send + 'static,
-    ) -> PageStream<Cid, ClusterError> {
-        if !self.has_trash() || !self.roster.has_bridged_members() {
+    /// The pins that have expired so recently that a renewal can be on its way.
+    pub(super) fn just_expired(&self) -> PageStream<Pin, ClusterError> {
+        if !self.feed.is_open() || !self.roster.has_bridged_members() {
             return stream::empty().boxed();
         }
         let now = self.parts.clock.now().wall;
-        Arc::clone(&self.feed).removed_cids(move |Removed { removed_at, pin, .. }| {
-            now.saturating_since(*removed_at) < KEPT && pin.is_expired(*removed_at) && is_chosen(pin)
+        Arc::clone(&self.feed).removed_pins(move |Removed { removed_at, pin, .. }| {
+            now.saturating_since(*removed_at) < BATCHED_WITHIN && pin.is_expired(*removed_at)
         })
     }
 
-    /// Why a member cannot give up its content: it has held such a pin, and no other holder keeps that.
+    /// Why a member cannot give up its content: it can have a block of such a pin that no staying member shows.
     pub(super) async fn just_expired_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
-        let keep_nothing = &self.roster.bridged() | &self.roster.draining();
-        let mut pages = self.just_expired(move |pin| {
-            pin.allocations.contains(&peer) && pin.allocations.iter().all(|it| *it == peer || keep_nothing.contains(it))
-        });
-        while let Some(page) = pages.try_next().await? {
-            if let Some(cid) = page.first() {
-                return Ok(Some(Waiting::without_pins(format!(
-                    "it can have the only copy of {cid}, which has just expired, and a Go peer can have a renewal in its open \
-                     batch: wait five minutes"
-                ))));
-            }
-        }
-        Ok(None)
+        let needing = self.only_at(peer, || self.just_expired()).await?;
+        Ok(needing.map(|cid| {
+            Waiting::without_pins(format!(
+                "it can have the only copy of {cid}, which has just expired, and a Go peer can have a renewal in its open \
+                 batch: wait until no such pin has expired for five minutes"
+            ))
+        }))
     }
 }
 

@@ -24,11 +24,37 @@ pub(super) fn trash_needed() -> String {
     format!("it can have content of the trash, and {BEHIND}")
 }
 
+/// The store of a member that gives up its content, and those of the members that stay.
+struct Parting {
+    leaving: Stores,
+    staying: Stores,
+}
+
+impl Parting {
+    /// Takes blocks, each with its pin. Returns the pin of one that the member can have, and that no staying one has.
+    async fn first_of(&mut self, mut blocks: Vec<(Cid, Cid)>) -> Option<Cid> {
+        let cids = |blocks: &[(Cid, Cid)]| Vec::from_iter(blocks.iter().map(|(block, _)| *block));
+        let mut there = self.leaving.ask(&cids(&blocks)).await.into_iter();
+        blocks.retain(|_| there.next() != Some(StoredLinks::Absent));
+        let elsewhere = self.staying.ask(&cids(&blocks)).await;
+        elsewhere.iter().position(|links| !is_stored(links)).map(|at| blocks[at].1)
+    }
+
+    /// The same for the blocks below the roots of a walk.
+    async fn first_below(&mut self, walk: &mut SharedWalk) -> Result<Option<Cid>, ClusterError> {
+        while let Some(blocks) = walk.next().await? {
+            if let Some(pin) = self.first_of(blocks.iter().map(|block| (block.cid, block.pin)).collect()).await {
+                return Ok(Some(pin));
+            }
+        }
+        Ok(None)
+    }
+}
+
 impl MainCluster {
     /// Begins a walk over the pins that have no copy.
     pub(super) async fn walk_scattered(&self) -> Result<SharedWalk, ClusterError> {
-        let mut others = self.storing_members().await?;
-        others.remove(&self.parts.rpc.me());
+        let others = self.other_storing_members().await?;
         let withhold = || join_all(others.iter().map(|peer| self.census.withholds_links(*peer)));
         // Alone, this peer has all parents of the blocks that a pin can reach. Members need not tell a follower what they have.
         let is_futile = others.is_empty() || self.config.follower_mode && withhold().await.contains(&true);
@@ -39,7 +65,7 @@ impl MainCluster {
     /// A pin without a copy that can need a block which only this member has.
     pub(super) async fn scattered_at(&self, peer: PeerId) -> Result<Option<Cid>, ClusterError> {
         let mut walk = self.walk_scattered().await?;
-        Ok(match (self.needing_block_of(peer, &mut walk).await?, walk.doubt()) {
+        Ok(match (self.parting(peer).await?.first_below(&mut walk).await?, walk.doubt()) {
             (Some(pin), _) | (None, Some(Doubt::Anything(pin))) => Some(pin),
             (None, Some(Doubt::Trash(pin))) => self.can_have_removed_content(peer).await?.then_some(pin),
             (None, None) => None,
@@ -54,22 +80,27 @@ impl MainCluster {
         self.just_expired_at(peer).await
     }
 
-    /// Walks until a pin needs a block below its root that this member can have, and that no staying one has.
-    async fn needing_block_of(&self, peer: PeerId, walk: &mut SharedWalk) -> Result<Option<Cid>, ClusterError> {
+    /// One of these pins of which this member can have a block, also the root, that no staying one has.
+    pub(super) async fn only_at(
+        &self,
+        peer: PeerId,
+        pins: impl Fn() -> PageStream<Pin, ClusterError>,
+    ) -> Result<Option<Cid>, ClusterError> {
+        let (mut parting, mut pages) = (self.parting(peer).await?, pins());
+        while let Some(page) = pages.try_next().await? {
+            if let Some(pin) = parting.first_of(page.iter().map(|pin| (pin.cid, pin.cid)).collect()).await {
+                return Ok(Some(pin));
+            }
+        }
+        parting.first_below(&mut SharedWalk::new(&self.census, self.other_storing_members().await?, pins())).await
+    }
+
+    async fn parting(&self, peer: PeerId) -> Result<Parting, ClusterError> {
         let daemon_of = |peer: &PeerId| self.parts.monitor.latest_ping(peer).ipfs_id.unwrap_or(*peer);
         let mut staying = &self.storing_members().await? - &self.roster.draining();
         staying.retain(|other| daemon_of(other) != daemon_of(&peer));
-        let mut staying = Stores::new(&self.census, staying).reading_leaves();
-        let mut leaving = Stores::new(&self.census, [peer]);
-        while let Some(mut blocks) = walk.next().await? {
-            let mut there = leaving.ask(&Vec::from_iter(blocks.iter().map(|block| block.cid))).await.into_iter();
-            blocks.retain(|_| there.next() != Some(StoredLinks::Absent));
-            let elsewhere = staying.ask(&Vec::from_iter(blocks.iter().map(|block| block.cid))).await;
-            if let Some(only_there) = elsewhere.iter().position(|links| !is_stored(links)) {
-                return Ok(Some(blocks[only_there].pin));
-            }
-        }
-        Ok(None)
+        let staying = Stores::new(&self.census, staying).reading_leaves();
+        Ok(Parting { leaving: Stores::new(&self.census, [peer]), staying })
     }
 
     /// Whether a peer can have what a collection would keep if it were in doubt.
@@ -115,5 +146,9 @@ impl MainCluster {
         let mut members = &self.all_members().await? | &self.roster.missing().await?;
         members.retain(|peer| self.roster.relies_on(peer));
         Ok(members)
+    }
+
+    async fn other_storing_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        Ok(&self.storing_members().await? - &[self.parts.rpc.me()].into())
     }
 }

@@ -11,7 +11,7 @@ use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};
 use crate::former;
 use crate::known_damage::UNTRACED;
-use crate::placement::Roster;
+use crate::placement::{BATCHED_WITHIN, Roster};
 use crate::usage::Ledger;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -140,6 +140,14 @@ impl Feed {
         if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
     }
 
+    /// Next to a peer of the reference, collections need the latest removals, also those of a follower.
+    fn removals_kept(&self) -> Duration {
+        match self.trash_retention() {
+            short if short < BATCHED_WITHIN && self.roster.has_bridged_members() => BATCHED_WITHIN,
+            retention => retention,
+        }
+    }
+
     fn log(&self) -> Log {
         self.log.borrow().unwrap_or_default()
     }
@@ -185,7 +193,7 @@ impl Feed {
         let of_users = taken.entries.iter().filter(|entry| entry.owner.user_name().is_some());
         self.ledger.count(of_users.filter_map(|entry| Some((entry.cid?, Size::default()))))?;
         let mut batch = Batch::new();
-        let has_trash = !self.trash_retention().is_zero();
+        let has_trash = !self.removals_kept().is_zero();
         let is_unrecorded =
             |entry: &Entry| entry.kind == EventKind::PinsetReplaced || !has_trash && !entry.removed.is_empty();
         if taken.entries.iter().any(is_unrecorded) {

@@ -55,6 +55,14 @@ impl Feed {
         self: Arc<Self>,
         is_chosen: impl Fn(&Removed) -> bool + Send + 'static,
     ) -> PageStream<Cid, ClusterError> {
+        self.removed_pins(is_chosen).map_ok(|pins| pins.iter().map(|pin| pin.cid).collect()).boxed()
+    }
+
+    /// The same, as pins.
+    pub(crate) fn removed_pins(
+        self: Arc<Self>,
+        is_chosen: impl Fn(&Removed) -> bool + Send + 'static,
+    ) -> PageStream<Pin, ClusterError> {
         let pages = stream::try_unfold((self, TrashQuery::default()), |(this, mut query)| async move {
             if query.before.is_none() {
                 this.catch_up().await?;
@@ -62,7 +70,7 @@ impl Feed {
             let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
             Ok(page.map(|page| (page, (this, query))))
         });
-        pages.map_ok(move |page| page.into_iter().filter(&is_chosen).map(|removed| removed.pin.cid).collect()).boxed()
+        pages.map_ok(move |page| page.into_iter().filter(&is_chosen).map(|removed| removed.pin).collect()).boxed()
     }
 
     /// Whether the trash has every removal of the last day. That is the usual `unpin_grace`.
@@ -197,7 +205,7 @@ impl Feed {
         const STEPS_MAX: usize = 16;
         let (store, now) = (&*self.store, self.clock.now().wall);
         for _ in 0..STEPS_MAX {
-            match Trash::load(store)?.trim(store, now, self.trash_retention(), self.config.get().trash_bytes)? {
+            match Trash::load(store)?.trim(store, now, self.removals_kept(), self.config.get().trash_bytes)? {
                 batch if batch.is_empty() => break,
                 batch => store.write(batch)?,
             }

@@ -19,7 +19,7 @@ mod roster;
 pub(crate) use choice::Choice;
 pub(crate) use ping::Notes;
 pub(crate) use removal::Obstacles;
-pub(crate) use roster::{Roster, stored_members};
+pub(crate) use roster::{BATCHED_WITHIN, Roster, stored_members};
 
 use crate::census::Census;
 use crate::cluster::{ClusterConfig, Parts};

@@ -24,6 +24,9 @@ const PREFIX: &[u8] = b"member/";
 /// The most members that are stored. A cluster that trusts everybody can be joined by anybody who has its secret.
 const MEMBERS_MAX: usize = 10_000;
 
+/// How long a change that a peer of the reference has acknowledged can take to arrive: seconds, or as long as its batch.
+pub(crate) const BATCHED_WITHIN: Duration = Duration::from_secs(5 * 60);
+
 /// Whether this peer is draining.
 pub(crate) type IsDraining = Box<dyn Fn() -> bool + Send + Sync>;
 

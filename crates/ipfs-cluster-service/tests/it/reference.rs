@@ -257,22 +257,30 @@ fn proc_an_expired_pin_is_not_collected_while_a_peer_of_the_reference_can_have_i
     let (first, _) = mixed_places(theirs());
     first.configure(&[], |file| file["cluster"]["state_sync_interval"] = "2s".into());
     let place = Place::new(&["--embedded"], "127.0.0.2");
-    place.configure(std::slice::from_ref(&first.address), talkative);
+    place.configure(std::slice::from_ref(&first.address), |file| {
+        talkative(file);
+        file["cluster"]["trash_retention"] = "0s".into(); // As at a follower.
+    });
     let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
     let peer = place.start();
     can_choose(&peer, 2);
     until(&peer, &["--enc", "json", "state"], |state| state.contains(&first.id));
-    let add = |text: &str, holder: &str, life: &str| {
+    let add = |text: &str, life: &str| {
         let file = place.path().join(text);
         std::fs::write(&file, text).expect("written");
         let file = file.display().to_string();
-        let placed = ["--replication", "1", "--allocations", holder, "--expire-in", life];
+        let placed = ["--replication", "1", "--allocations", &place.id, "--expire-in", life];
         crate::embedded::add(&peer, &[&placed[..], &["--cid-version", "1", &file]].concat())
     };
-    let removed = add("removed", &place.id, "1h");
+    let removed = add("removed", "1h");
     assert_eq!(peer.ctl(&["pin", "rm", &removed]).code, 0);
-    let expired = add("expired", &place.id, "10s");
-    let at_theirs = add("at the reference", &first.id, "10s");
+    let expired = add("expired", "10s");
+    // It is allocated to both, but only the daemon of the reference can get it.
+    let at_theirs = cid(1).to_string();
+    assert_eq!(
+        peer.ctl(&["pin", "add", "--no-status", "--replication", "2", "--expire-in", "10s", &at_theirs]).code,
+        0
+    );
     let ends_at = Instant::now() + Duration::from_secs(10) + Expiring::GRACE;
     while !pinset(&peer).is_empty() {
         look_again(ends_at, format_args!("the expiry"));
