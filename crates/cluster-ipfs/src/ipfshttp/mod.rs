@@ -97,6 +97,8 @@ pub struct IpfsHttp {
     /// How often the daemon was restarted.
     restarts: Sender<u64>,
     damaged: repair::Damaged,
+    /// The blocks for whose pins a search has begun. One leaves when it is read again.
+    damaged_blocks: repair::Damaged,
     denied: denied::Denied,
     probe: disk::Probe,
     /// Whether the pass over the [`roots`] has not ended since the start of this peer, or of the daemon.
@@ -188,6 +190,7 @@ impl IpfsHttp {
             probe: disk::Probe::default(),
             are_roots_unknown: Sender::new(false),
             damaged: repair::Damaged::default(),
+            damaged_blocks: repair::Damaged::default(),
             findings: Sender::new(0),
             scanning: Mutex::default(),
             collecting: RwLock::default(),

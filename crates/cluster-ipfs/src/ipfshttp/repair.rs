@@ -18,10 +18,10 @@ use serde::Deserialize;
 use std::collections::HashSet;
 use std::time::Duration;
 
-/// The most damaged copies that are remembered, in about 35 MB. Others are found again by their next check.
+/// The most damaged copies, or blocks, that are remembered, in about 35 MB. Others are found again by their next check.
 const DAMAGED_MAX: usize = 1 << 20;
 
-/// The roots of the copies that have failed a check, and were not repaired since.
+/// The blocks, or the roots of the copies, that have failed a check, and were not repaired since.
 #[derive(Default)]
 pub(super) struct Damaged(Mutex<HashSet<u128>>);
 
@@ -60,10 +60,17 @@ impl IpfsHttp {
     /// Replaces the damaged and missing blocks of a copy with those of other daemons.
     pub(super) async fn repair(&self, pin: &Pin) -> Result<(), ConnectorError> {
         let replaced = |cid| async move {
-            match self.unless_corrupt(cid).await? {
-                Stored::Missing => self.fetch(cid).await,
-                stored => Ok(stored),
+            let stored = match self.unless_corrupt(cid).await {
+                Ok(Stored::Missing) => self.fetch(cid).await,
+                stored => stored,
+            };
+            // A repair can meet damage that no check has seen. Other pins can need the block.
+            if !matches!(stored, Ok(Stored::Good(_) | Stored::Unchecked(_)))
+                && self.stored(cid).await.is_ok_and(|stored| stored.is_damage())
+            {
+                self.note_damaged(pin, Some(cid));
             }
+            stored
         };
         if walk(pin, None, None, replaced).await?.is_some_and(|verified| !verified.is_whole()) {
             let text = format!("the IPFS daemon has damaged new blocks of {} (check its disk)", pin.cid);

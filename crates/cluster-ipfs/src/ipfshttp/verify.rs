@@ -98,7 +98,7 @@ impl IpfsHttp {
             // At once, because the check can fail or be cancelled later. It ends here if this is the root.
             if stored.is_damage() && cid != pin.cid {
                 has_damage.store(true, Ordering::Relaxed);
-                self.note_damaged(pin);
+                self.note_damaged(pin, Some(cid));
             }
             match stored {
                 // A refusal can be a passing one, so it must not let the copy count at its word.
@@ -119,14 +119,16 @@ impl IpfsHttp {
             Some(found) if found.is_whole() => self.damaged.remove(&pin.cid),
             // Content that is neither stored nor pinned needs no repair: an ordinary pin fetches it faster.
             Some(found) if found.blocks == 0 && self.is_absent(pin).await? => {}
-            Some(_) => self.note_damaged(pin),
+            Some(found) => self.note_damaged(pin, (found.blocks == 0).then_some(pin.cid)),
             None => {}
         }
         Ok(verified)
     }
 
-    fn note_damaged(&self, pin: &Pin) {
-        if self.damaged.insert(&pin.cid) {
+    /// Has all copies checked if the damage of this one is news, or that of the block.
+    pub(super) fn note_damaged(&self, pin: &Pin, block: Option<Cid>) {
+        let is_new_block = block.is_some_and(|block| self.damaged_blocks.insert(&block));
+        if self.damaged.insert(&pin.cid) || is_new_block {
             self.report_damaged_blocks();
         }
     }
@@ -162,7 +164,13 @@ impl IpfsHttp {
         }
         let call = format!("block/get?arg={cid}&offline=true");
         match self.unless_halted(self.daemon.call(&call, Duration::ZERO)).await? {
-            Ok(data) => Ok(Stored::of(&cid, data)),
+            Ok(data) => {
+                let stored = Stored::of(&cid, data);
+                if !stored.is_damage() {
+                    self.damaged_blocks.remove(&cid);
+                }
+                Ok(stored)
+            }
             Err(error) => match error.refusal() {
                 Some(cause) if cause.is_absent() => Ok(Stored::Missing),
                 Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),

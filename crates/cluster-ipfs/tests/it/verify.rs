@@ -107,6 +107,22 @@ async fn a_copy_that_cannot_be_read_is_neither_whole_nor_damaged() {
 }
 
 #[tokio::test]
+async fn each_further_damaged_block_of_a_copy_has_all_copies_checked_once() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    let mut reports = connector.damage();
+
+    for block in blocks.iter().rev() {
+        corrupt(&kubo, block);
+        for expected in [Some(Some(Damage::Untraced)), None] {
+            assert_ne!(damaged(&connector, &pin).await, Some(0));
+            assert_eq!(reports.next().now_or_never(), expected, "{}", block.cid);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_block_that_the_daemon_denies_fails_the_check_and_starts_no_repair() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
