@@ -146,6 +146,7 @@ impl Embedded {
             wanted: parts.wanted,
             editing: Arc::default(),
             removing: Arc::default(),
+            looking: Arc::default(),
             reports: Default::default(),
             traffic,
             unpin_grace: policy.map(|config| config.unpin_grace.get()),
@@ -561,7 +562,9 @@ impl IpfsConnector for Embedded {
     }
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
+        let looked = self.node.look_for_losses().await;
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
+        warnings.extend(looked.err().map(|error| format!("{NOT_KNOWN} whether all segments are there: {error}")));
         if self.node.blocking(|node| node.store.has_untraced_damage()).await? {
             warnings.push(format!(
                 "{NOT_KNOWN} yet which copies are whole: it is looking for the pins of blocks that can be damaged"

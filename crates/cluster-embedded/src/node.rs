@@ -49,6 +49,8 @@ pub(crate) struct Own {
     pub(crate) editing: Arc<tokio::sync::Mutex<crate::files::lineage::Run>>,
     /// Held while blocks are removed. Callers wait for it here, where they take no thread.
     pub(crate) removing: Arc<tokio::sync::RwLock<()>>,
+    /// Held while a report looks at the disks.
+    pub(crate) looking: Arc<tokio::sync::Mutex<()>>,
     pub(crate) reports: Reports,
     pub(crate) traffic: Traffic,
     /// Why the last pass could not empty the disks.

@@ -171,6 +171,17 @@ impl Node {
         stream::unfold(self, |node| async move { Some((node.own.reports.next().await, node)) }).boxed()
     }
 
+    /// Looks for lost disks and segments now, because other peers give up copies on the word of this one. A disk that hangs
+    /// holds one thread, however often this is called.
+    pub(crate) async fn look_for_losses(self: &Arc<Self>) -> Result<(), ConnectorError> {
+        let turn = Arc::clone(&self.own.looking).lock_owned().await;
+        let look = move |node: &Self| {
+            let _turn = turn;
+            node.store.look_for_losses()
+        };
+        self.blocking(look).await
+    }
+
     /// Looks for lost segments, and traces damage, for as long as it is polled.
     pub(crate) async fn watch_for_damage(self: Arc<Self>) {
         if let Err(error) = self.blocking(|node| node.store.try_segments()).await {

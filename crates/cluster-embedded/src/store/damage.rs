@@ -7,6 +7,7 @@ use super::calls::Calls;
 use super::disks::{Disk, is_loss};
 use super::error::BlockError;
 use super::files::Files;
+use super::open::sizes;
 use super::segment::{DAMAGED, Key, Location, Record};
 use super::{Blockstore, lock, own};
 use bytes::Bytes;
@@ -208,6 +209,16 @@ impl Blockstore {
     pub(super) fn note_losses(&self) -> Result<(), BlockError> {
         self.disks.check();
         self.advance_generations();
+        self.note_short_segments()
+    }
+
+    /// The same for a report. Unless something is missing, it writes nothing.
+    pub(crate) fn look_for_losses(&self) -> Result<(), BlockError> {
+        self.disks.check();
+        self.note_short_segments()
+    }
+
+    fn note_short_segments(&self) -> Result<(), BlockError> {
         let mut suspects = lock(&self.suspects);
         let short = self.short_segments()?;
         for (&number, &length) in &short {
@@ -230,7 +241,12 @@ impl Blockstore {
     /// Returns the segments that are shorter than they were, with their lengths. `None`: the file is missing.
     fn short_segments(&self) -> Result<BTreeMap<u32, Option<u64>>, BlockError> {
         let mut short = BTreeMap::new();
-        for (number, synced) in self.index.lengths()?.into_iter().filter(|(_, synced)| *synced > 0) {
+        let lengths = self.index.lengths()?;
+        // A list of each disk spares a call for each file. Those that it lacks can have moved meanwhile.
+        let list = |disk: &Disk| if disk.is_lost() { None } else { sizes(&disk.calls, &disk.segments).ok() };
+        let lists = Vec::from_iter(self.disks.all.iter().map(list));
+        let listed = |number: &u32| lists[self.disks.place(*number)].as_ref()?.get(number).copied();
+        for (number, synced) in lengths.into_iter().filter(|(number, synced)| *synced > listed(number).unwrap_or(0)) {
             let path = self.disks.path(number);
             let length = match self.disks.with_file(number, Calls::metadata) {
                 Ok(metadata) => Some(metadata.len()),

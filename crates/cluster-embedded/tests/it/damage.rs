@@ -9,6 +9,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig, Parts, Repository};
 use cluster_testkit::{ManualClock, TokioSpawn};
+use cluster_types::integrity::NOT_KNOWN;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, Table};
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -212,6 +213,18 @@ async fn a_lost_segment_is_noticed_without_a_read_and_is_not_written_to_again() 
         assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
         assert!(verified(&made, &pin).await.is_whole() && verified(&made, &later).await.is_whole());
     }
+}
+
+#[tokio::test]
+async fn a_node_that_has_just_lost_a_segment_warns_that_its_copies_are_in_doubt() {
+    let made = node();
+    let (pin, _) = pinned(&made, &bytes(11, 5_000)).await;
+    assert_eq!(made.node.warnings().await, Ok(Vec::new()));
+    fs::remove_file(segment(&made)).expect("lost");
+
+    let is_in_doubt = made.node.warnings().await.expect("asked").concat().starts_with(NOT_KNOWN);
+
+    assert!(is_in_doubt || !listed(&made).await.contains(&pin.cid));
 }
 
 #[tokio::test]
