@@ -33,8 +33,11 @@ impl MainCluster {
             self.wait_for_only_pinset().await?;
             // First, because the other lists must have the changes that this brings.
             let is_behind = self.can_lack_changes().await;
-            let unproven = Arc::new(self.unproven_except(self.parts.rpc.me()).await?);
+            let missing = self.roster.missing().await?;
+            let unproven = self.unproven_except(self.parts.rpc.me()).await?;
             let removed = Arc::clone(&self).needed_without_pin(is_behind, unproven.first().copied());
+            // One that returns meanwhile was not asked.
+            let unproven = Arc::new(&unproven | &missing);
             let unpinned = self.sharding.audit().await?.unpinned().collect();
             let lacking = self.planner.lacking_here().chain(self.unheld().await);
             let lacking = lacking

@@ -334,10 +334,9 @@ impl Roster {
         *peer == self.me || self.is_voter(peer) || can_have_pins()
     }
 
-    /// Those of them that are up, except for one.
+    /// Those of them that are present, except for one. A daemon can be back before a ping says so, and its statuses count at once.
     pub(crate) async fn relied_on_except(&self, except: PeerId) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let facts = self.facts_of_present().await?;
-        Ok(facts.up().copied().filter(|peer| *peer != except && self.relies_on(peer)).collect())
+        Ok(self.present().await?.into_iter().filter(|peer| *peer != except && self.relies_on(peer)).collect())
     }
 
     /// The facts about the members that are present. This does not read the datastore.
