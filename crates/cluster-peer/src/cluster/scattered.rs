@@ -98,7 +98,8 @@ impl MainCluster {
     async fn parting(&self, peer: PeerId) -> Result<Parting, ClusterError> {
         let daemon_of = |peer: &PeerId| self.parts.monitor.latest_ping(peer).ipfs_id.unwrap_or(*peer);
         let mut staying = &self.storing_members().await? - &self.roster.draining();
-        staying.retain(|other| daemon_of(other) != daemon_of(&peer));
+        // A follower can give up blocks whenever it needs their space.
+        staying.retain(|other| self.roster.is_voter(other) && daemon_of(other) != daemon_of(&peer));
         let staying = Stores::new(&self.census, staying).reading_leaves();
         Ok(Parting { leaving: Stores::new(&self.census, [peer]), staying })
     }

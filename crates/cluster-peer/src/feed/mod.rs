@@ -140,7 +140,7 @@ impl Feed {
         if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
     }
 
-    /// Next to a peer of the reference, collections need the latest removals, also those of a follower.
+    /// Next to a peer of the reference, collections need the latest removals.
     fn removals_kept(&self) -> Duration {
         match self.trash_retention() {
             short if short < BATCHED_WITHIN && self.roster.has_bridged_members() => BATCHED_WITHIN,
