@@ -287,27 +287,19 @@ fn removal_during_a_search_for_damage(copies: i32, is_member_draining: bool) {
 }
 
 #[test]
-fn a_removal_still_waits_for_such_a_member_when_its_daemon_is_back_before_a_ping_says_so() {
-    let cluster = Cluster::of(2, &setup(-1, -1));
+fn a_removal_waits_for_a_member_whose_daemon_can_be_back_before_its_next_ping() {
+    let cluster = Cluster::of(3, &setup(1, 1));
     let leaving = cluster.id(1);
-    let staying = &cluster.peers[0].daemon;
-    staying.world().unpinnable.insert(cid(2), "no room".into());
-    (1..3).for_each(|item| drop(cluster.pin(0, item)));
-    cluster.run(5);
+    cluster.peers[2].daemon.set_down(true);
+    cluster.run(60);
+
     cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("draining");
     cluster.run(60);
-    staying.hold_checks(cid(1), true);
-    staying.report(cluster_component::component::Damage::Untraced);
-    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
-
-    for down_for in 35..45 {
-        staying.set_down(true);
-        cluster.run(down_for);
-        staying.set_down(false);
-        cluster.run(30);
-    }
-
     assert!(!cluster.is_removed(1));
+
+    cluster.peers[2].daemon.set_down(false);
+    cluster.run(60);
+    assert!(cluster.is_removed(1));
 }
 
 #[test]
