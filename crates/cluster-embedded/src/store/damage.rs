@@ -15,7 +15,6 @@ use cid::Cid;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -92,7 +91,7 @@ impl Blockstore {
         }
         let mut row = self.row(cid.hash())?;
         while let Some(location) = row {
-            if let Some(record) = self.unless_damaged(location, read(location))? {
+            if let Some(record) = self.unless_damaged(cid.hash(), location, read(location))? {
                 self.set_damaged(cid.hash(), location, false)?;
                 return Ok(Some(Bytes::from(record.bytes).slice(record.data_at..)));
             }
@@ -108,10 +107,19 @@ impl Blockstore {
     }
 
     /// Turns the errors that mean a lost block into `None`.
-    fn unless_damaged(&self, at: Location, read: io::Result<Option<Record>>) -> Result<Option<Record>, BlockError> {
+    fn unless_damaged(
+        &self,
+        key: &Key,
+        at: Location,
+        read: io::Result<Option<Record>>,
+    ) -> Result<Option<Record>, BlockError> {
         read.or_else(|error| {
             self.disks.of(at.segment).check_marker();
-            if is_loss(&error) { Ok(None) } else { Err(BlockError::io(&self.disks.path(at.segment), &error)) }
+            if is_loss(&error) {
+                return Ok(None);
+            }
+            self.files.note_failed(at.segment, at.offset.into()..at.end(key));
+            Err(BlockError::io(&self.disks.path(at.segment), &error))
         })
     }
 
@@ -186,7 +194,7 @@ impl Blockstore {
         Ok(())
     }
 
-    /// A warning about a segment that exists, and that a read could not open.
+    /// A warning about a segment that exists, and that a read has failed at.
     pub(crate) fn unreadable_segment(&self) -> Option<String> {
         self.files.refusal()
     }
@@ -274,7 +282,7 @@ impl Blockstore {
             let mut checker = self.checker();
             for (key, at) in rows {
                 if parts.get(&at.segment).is_some_and(|from| at.end(&key) > *from) {
-                    let record = self.unless_damaged(at, checker.read(&key, at))?;
+                    let record = self.unless_damaged(&key, at, checker.read(&key, at))?;
                     self.set_damaged(&key, at, record.is_none())?;
                 }
             }
@@ -284,9 +292,7 @@ impl Blockstore {
 
 /// Reads the record of a block. `None`: it does not match its checksum, or is that of another block.
 fn read(files: &Files, key: &Key, location: Location) -> io::Result<Option<Record>> {
-    let file = files.get(location.segment)?;
-    let mut bytes = vec![0; (location.end(key) - u64::from(location.offset)) as usize];
-    let bytes = file.quick(move |file| file.read_exact_at(&mut bytes, location.offset.into()).map(|()| bytes))?;
+    let bytes = files.read(location.segment, location.offset.into()..location.end(key))?;
     Ok(Record::parse(bytes).filter(|record| record.key == *key))
 }
 

@@ -75,6 +75,11 @@ pub(super) struct Disks {
 pub(super) fn is_loss(error: &io::Error) -> bool {
     const OF_DEVICES: [Errno; 6] = [Errno::IO, Errno::BADMSG, Errno::NODEV, Errno::NXIO, Errno::NOTCONN, Errno::STALE];
     use io::ErrorKind::{NotADirectory, NotFound, TimedOut, UnexpectedEof};
+    // The file systems of Linux report their own corruption in this way.
+    #[cfg(target_os = "linux")]
+    if Errno::from_io_error(error) == Some(Errno::UCLEAN) {
+        return true;
+    }
     matches!(error.kind(), NotFound | NotADirectory | UnexpectedEof | TimedOut)
         || Errno::from_io_error(error).is_some_and(|errno| OF_DEVICES.contains(&errno))
 }

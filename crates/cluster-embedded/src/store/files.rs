@@ -2,9 +2,12 @@
 
 use super::calls::{Calls, DiskFile};
 use super::disks::{Disks, is_loss};
+use cluster_types::integrity::NOT_KNOWN;
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// The most files that are kept open: a quarter of what systems commonly allow for a process.
@@ -23,6 +26,8 @@ struct Open {
     closes: u64,
     /// The segments that the last attempt could not open, although they are not lost.
     refused: BTreeSet<u32>,
+    /// For each segment, the last bytes whose read has failed, although they are not lost.
+    failed: BTreeMap<u32, Range<u64>>,
 }
 
 impl Files {
@@ -54,13 +59,29 @@ impl Files {
         Ok(file)
     }
 
-    /// A warning about a segment that still cannot be opened. Its blocks are not damaged, so no status shows that.
+    /// Reads a part of a segment.
+    pub(super) fn read(&self, segment: u32, part: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (part.end - part.start) as usize];
+        self.get(segment)?.quick(move |file| file.read_exact_at(&mut bytes, part.start).map(|()| bytes))
+    }
+
+    /// Remembers a read that has failed for another cause than a loss.
+    pub(super) fn note_failed(&self, segment: u32, part: Range<u64>) {
+        self.open.lock().failed.insert(segment, part);
+    }
+
+    /// A warning about a segment that still cannot be opened or read. Its blocks are not damaged, so no status shows that.
     pub(super) fn refusal(&self) -> Option<String> {
-        let refused = self.open.lock().refused.clone();
-        refused.into_iter().find_map(|segment| {
-            let error = self.get(segment).err().filter(|error| !is_loss(error))?;
+        let unopened = Vec::from_iter(self.open.lock().refused.iter().map(|segment| (*segment, 0..0)));
+        let failed = self.open.lock().failed.clone();
+        unopened.into_iter().chain(failed).find_map(|(segment, part)| {
+            let Some(error) = self.read(segment, part.clone()).err().filter(|error| !is_loss(error)) else {
+                self.open.lock().failed.retain(|number, bytes| (*number, &*bytes) != (segment, &part));
+                return None;
+            };
             Some(format!(
-                "the blocks in {} cannot be read: {error} (check its owner and its mode)",
+                "{NOT_KNOWN} which copies are whole, because the blocks in {} cannot be read: {error} (check its owner, its \
+                 mode and its file system)",
                 self.disks.path(segment).display()
             ))
         })
@@ -80,12 +101,15 @@ mod tests {
     use super::super::{Folder, Limits};
     use super::*;
 
+    fn files_in(folder: &std::path::Path) -> Files {
+        let own = Folder { segments: folder.into(), limits: Limits::NONE, calls: Calls::default(), marker: None };
+        Files::new(Arc::new(Disks::new(vec![own], None)))
+    }
+
     #[test]
     fn a_segment_that_cannot_be_opened_is_reported_until_it_can() {
         let folder = tempfile::tempdir().expect("a folder");
-        let own =
-            Folder { segments: folder.path().into(), limits: Limits::NONE, calls: Calls::default(), marker: None };
-        let files = Files::new(Arc::new(Disks::new(vec![own], None)));
+        let files = files_in(folder.path());
         let path = files.disks.path(1);
         // A link to itself fails also for a user whom no mode keeps out.
         std::os::unix::fs::symlink(&path, &path).expect("linked");
@@ -94,6 +118,22 @@ mod tests {
         assert!(files.get(1).is_err() && files.refusal().is_some());
 
         std::fs::remove_file(&path).and_then(|()| std::fs::write(&path, "")).expect("replaced");
+        assert_eq!(files.refusal(), None);
+    }
+
+    #[test]
+    fn a_read_that_has_failed_leaves_a_doubt_until_it_succeeds() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let files = files_in(folder.path());
+        let path = files.disks.path(1);
+        // A folder can be opened, but not read.
+        std::fs::create_dir(&path).expect("made");
+
+        files.note_failed(1, 2..4);
+        assert!(files.refusal().is_some_and(|warning| warning.starts_with(NOT_KNOWN)));
+
+        std::fs::remove_dir(&path).and_then(|()| std::fs::write(&path, "bytes")).expect("replaced");
+        files.close(1);
         assert_eq!(files.refusal(), None);
     }
 }
