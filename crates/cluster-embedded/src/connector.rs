@@ -404,7 +404,7 @@ impl IpfsConnector for Embedded {
             return Ok(cid);
         }
         self.node.own.denied.check_path(&path)?;
-        let path = rooted(&path, |name| self.node.lookup(name)).await?;
+        let path = rooted(&path, |name| self.node.lookup_current(name)).await?;
         Ok(self.node.follow(path.root, &path.names).await?.cid)
     }
 

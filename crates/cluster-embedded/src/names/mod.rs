@@ -111,17 +111,21 @@ impl Names {
         match peer_id::parse(name) {
             Ok(name) => self.found.expire(&name),
             Err(_) => {
-                let domain = name.trim_end_matches('.').to_ascii_lowercase();
+                let domain = as_domain(name);
                 self.domains.expire(&domain);
                 self.unanswered.expire(&domain);
             }
         }
     }
 
+    /// Whether what is known of a domain is an earlier answer.
+    fn is_silent(&self, domain: &String, now: Duration) -> bool {
+        self.unanswered.get(domain, now).is_some_and(|((), is_recent)| is_recent)
+    }
+
     /// Asks DNS about a domain, and caches the result.
     async fn refresh(&self, domain: String, clock: &dyn Clock) -> Result<NameTarget, ConnectorError> {
-        let late = || Err(ConnectorError::Unavailable(format!("no DNS server answered for _dnslink.{domain}")));
-        let answer = in_time(clock, DNS_MAX, self.dnslink(&domain)).await.unwrap_or_else(late);
+        let answer = in_time(clock, DNS_MAX, self.dnslink(&domain)).await.unwrap_or_else(|| Err(unanswered(&domain)));
         let now = clock.now().mono;
         self.unanswered.expire(&domain);
         let (result, fresh) = match answer {
@@ -150,6 +154,14 @@ impl Names {
         let missing = || ConnectorError::NotFound(format!("{name} has no TXT record with dnslink=/ipfs/<CID>"));
         Ok(NameTarget { path: path.ok_or_else(missing)?, ttl, record: None })
     }
+}
+
+fn unanswered(domain: &str) -> ConnectorError {
+    ConnectorError::Unavailable(format!("no DNS server answered for _dnslink.{domain}"))
+}
+
+fn as_domain(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
 }
 
 /// The key of a name in the DHT.
@@ -181,12 +193,24 @@ impl Node {
         self.lookup_within(name, NameSearch::default()).await
     }
 
+    /// The same for a pin, which must not get an earlier answer while DNS is away.
+    pub(crate) async fn lookup_current(&self, name: String) -> Result<NameTarget, ConnectorError> {
+        let domain = as_domain(&name);
+        let is_silent = || self.names.is_silent(&domain, self.clock.now().mono);
+        let was_silent = is_silent();
+        let mut target = self.lookup(name).await;
+        if was_silent && !target.as_ref().is_err_and(ConnectorError::is_blocked) {
+            target = self.names.refresh(domain.clone(), &*self.clock).await;
+        }
+        target.and_then(|target| if is_silent() { Err(unanswered(&domain)) } else { Ok(target) })
+    }
+
     pub(crate) async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
         self.own.denied.check_name(&name)?;
         if let Ok(key) = peer_id::parse(&name) {
             return self.lookup_key(key, &name, search).await;
         }
-        let domain = name.trim_end_matches('.').to_ascii_lowercase();
+        let domain = as_domain(&name);
         if !domain.contains('.') || !is_host_name(&domain) {
             return Err(ConnectorError::Invalid(format!("{name:?} is neither an IPNS name nor a domain")));
         }
@@ -195,11 +219,10 @@ impl Node {
 
     async fn lookup_domain(&self, domain: String) -> Result<NameTarget, ConnectorError> {
         let now = self.clock.now().mono;
-        let is_silent = self.names.unanswered.get(&domain, now).is_some_and(|((), is_recent)| is_recent);
         match self.names.domains.get(&domain, now) {
             Some((known, true)) => known,
             // Another lookup would probably time out too, so no request waits for it.
-            Some((known, false)) if is_silent => {
+            Some((known, false)) if self.names.is_silent(&domain, now) => {
                 self.names.domains.put(domain.clone(), known.clone(), now + FAILED_FOR);
                 let (names, clock) = (Arc::clone(&self.names), Arc::clone(&self.clock));
                 self.spawn.spawn("dnslink", Box::pin(async move { drop(names.refresh(domain, &*clock).await) }));
