@@ -60,17 +60,11 @@ impl IpfsHttp {
     /// Replaces the damaged and missing blocks of a copy with those of other daemons.
     pub(super) async fn repair(&self, pin: &Pin) -> Result<(), ConnectorError> {
         let replaced = |cid| async move {
-            let stored = match self.unless_corrupt(cid).await {
-                Ok(Stored::Missing) => self.fetch(cid).await,
-                stored => stored,
-            };
-            // A repair can meet damage that no check has seen. Other pins can need the block.
-            if !matches!(stored, Ok(Stored::Good(_) | Stored::Unchecked(_)))
-                && self.stored(cid).await.is_ok_and(|stored| stored.is_damage())
-            {
-                self.note_damaged(pin, Some(cid));
+            match self.unless_corrupt(cid).await? {
+                // No check need have seen that it is missing, and other pins can need it too.
+                Stored::Missing => self.fetch(cid).await.inspect_err(|_| self.note_damaged(pin, Some(cid))),
+                stored => Ok(stored),
             }
-            stored
         };
         if walk(pin, None, None, replaced).await?.is_some_and(|verified| !verified.is_whole()) {
             let text = format!("the IPFS daemon has damaged new blocks of {} (check its disk)", pin.cid);

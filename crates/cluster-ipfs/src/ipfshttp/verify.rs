@@ -157,20 +157,25 @@ impl IpfsHttp {
         matches!(error.refusal(), Some(RefusalCause::Forbidden | RefusalCause::Other)).then_some(error)
     }
 
-    /// Reads a block without the network.
+    /// Reads a block without the network. Whoever meets a bad one has all copies checked. Only the caller knows whether one
+    /// that is missing should be there.
     pub(super) async fn stored(&self, cid: Cid) -> Result<Stored, ConnectorError> {
+        let stored = self.read_block(cid).await?;
+        match stored {
+            Stored::Good(_) | Stored::Unchecked(_) => self.damaged_blocks.remove(&cid),
+            Stored::Corrupt | Stored::Unreadable(_) if self.damaged_blocks.insert(&cid) => self.report_damaged_blocks(),
+            _ => {}
+        }
+        Ok(stored)
+    }
+
+    async fn read_block(&self, cid: Cid) -> Result<Stored, ConnectorError> {
         if dag::is_inline(&cid) {
             return Ok(Stored::Good(Bytes::copy_from_slice(cid.hash().digest())));
         }
         let call = format!("block/get?arg={cid}&offline=true");
         match self.unless_halted(self.daemon.call(&call, Duration::ZERO)).await? {
-            Ok(data) => {
-                let stored = Stored::of(&cid, data);
-                if !stored.is_damage() {
-                    self.damaged_blocks.remove(&cid);
-                }
-                Ok(stored)
-            }
+            Ok(data) => Ok(Stored::of(&cid, data)),
             Err(error) => match error.refusal() {
                 Some(cause) if cause.is_absent() => Ok(Stored::Missing),
                 Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),
