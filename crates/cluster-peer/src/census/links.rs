@@ -1,6 +1,6 @@
 //! Walks over the content of pins through the blocks of several peers. Only links travel, and nothing is fetched.
 
-use super::{CALL_TIMEOUT, Census};
+use super::{Asked, CALL_TIMEOUT, Census};
 use crate::usage::known;
 use cluster_component::PageStream;
 use cluster_component::component::StateRead;
@@ -10,6 +10,7 @@ use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_component::tasks::blocking;
 use cluster_types::integrity::{LinksRequest, StoredLinks};
 use cluster_types::{Cid, PeerId, Pin};
+use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 
@@ -89,6 +90,23 @@ impl Census {
         let request = LinksRequest { cids: Vec::new(), reads_leaves: false };
         let mut pages = self.rpc.stream::<IPFSConnector::Links>(Target::Peer(peer), request);
         matches!(in_time(&*self.clock, CALL_TIMEOUT, pages.next()).await, Some(Some(Err(error))) if error.is_unknown_call())
+    }
+
+    /// Leaves out the pins whose roots a peer fails to read now. Its statuses do not show a disk that has just gone back to an
+    /// older state.
+    pub(crate) async fn with_stored_roots(&self, asked: Asked) -> Asked {
+        let read = async |(peer, mut cids): (PeerId, Vec<Cid>)| {
+            let mut store = Stores::new(self, [peer]).reading_leaves();
+            let mut found = Vec::new();
+            for group in cids.chunks(BLOCKS_AT_ONCE) {
+                let answers = store.ask(group).await.into_iter();
+                found.extend(answers.map(|it| matches!(it, StoredLinks::Stored(_) | StoredLinks::Unproven)));
+            }
+            let mut found = found.into_iter();
+            cids.retain(|_| found.next() == Some(true));
+            (peer, cids)
+        };
+        join_all(asked.into_iter().map(read)).await.into_iter().collect()
     }
 
     /// The answers up to the first failure. Links beyond `room` are unknown.

@@ -180,7 +180,8 @@ impl MainCluster {
         stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await
     }
 
-    /// Those of these pins that have too few holders, or one that is unproven, or does not say that it has all of the content.
+    /// Those of these pins that have too few holders, or one that is unproven, lacks the root, or does not say that it has all
+    /// of the content.
     pub(super) async fn unconfirmed(
         &self,
         pins: &[Pin],
@@ -199,7 +200,7 @@ impl MainCluster {
         }
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer) && !self.census.has_reported_damage(peer));
         asked.retain(|peer, _| !unproven.contains(peer));
-        let tally = self.census.take(Question::Details, asked).await;
+        let tally = self.census.take(Question::Details, self.census.with_stored_roots(asked).await).await;
         Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }
 }

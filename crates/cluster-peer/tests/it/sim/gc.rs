@@ -62,9 +62,11 @@ fn a_collection_keeps_a_moved_pin_and_the_trash_while_a_holder_searches_for_dama
     cluster.run(120);
     cluster.peers[0].daemon.world().blocks.insert(pin.cid, Default::default());
     let kept = || cluster.ask(0, |c| c.roots().try_concat()).expect("listed");
+    let holder = &cluster.peers[1].daemon;
+    assert_eq!(kept(), [pin.cid], "the holder lists the pin, but lacks its root");
+    holder.world().blocks.insert(pin.cid, Default::default());
     assert_eq!(kept(), []);
 
-    let holder = &cluster.peers[1].daemon;
     holder.hold_checks(pin.cid, true);
     holder.report(cluster_component::component::Damage::Untraced);
     cluster.run(1);
