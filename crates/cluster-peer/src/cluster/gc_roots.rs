@@ -97,8 +97,8 @@ impl MainCluster {
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
                 _ => is_behind.then(|| BEHIND.into()),
             };
-            let expired = this.just_expired().map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
-            Ok(Some((this.trash_to_keep(doubt, unproven).await?.chain(expired).boxed(), None)))
+            let ended = this.just_ended().map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
+            Ok(Some((this.trash_to_keep(doubt, unproven).await?.chain(ended).boxed(), None)))
         });
         Ok(lists.try_flatten().boxed())
     }

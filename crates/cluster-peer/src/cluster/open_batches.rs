@@ -1,6 +1,6 @@
 //! Keeps the content whose pin can wait in the open batch of a peer of the reference: with `batching`, that acknowledges a pin before any
-//! peer has it. These are the blocks that it has sent, for which it makes no call that protects them, and pins that it has listed until their
-//! expiry ended them. Nothing shows what a batch contains, so only time ends this.
+//! peer has it. These are the blocks that it has sent, for which it makes no call that protects them, and pins that it has listed until they
+//! ended by themselves. Nothing shows what a batch contains, so only time ends this.
 //!
 //! ```text
 //! peer   "sent/" time in Unix nanoseconds │ sort key  → empty
@@ -12,7 +12,7 @@ use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
-use cluster_types::trash::Removed;
+use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{Cid, PeerId, Pin, Timestamp, Waiting};
 use futures::{StreamExt, stream};
 use std::ops::ControlFlow;
@@ -50,26 +50,46 @@ impl MainCluster {
         Ok(roots)
     }
 
-    /// The pins that have expired so recently that a renewal can be on its way.
-    pub(super) fn just_expired(&self) -> PageStream<Pin, ClusterError> {
-        if !self.feed.is_open() || !self.roster.has_bridged_members() {
+    /// The pins that have ended without a client's order, and so recently that a renewal can be on its way: by their expiry, or as
+    /// earlier versions of a name.
+    pub(super) fn just_ended(&self) -> PageStream<Pin, ClusterError> {
+        if !self.can_have_open_batches() {
             return stream::empty().boxed();
         }
         let now = self.parts.clock.now().wall;
-        Arc::clone(&self.feed).removed_pins(move |Removed { removed_at, pin, .. }| {
-            now.saturating_since(*removed_at) < BATCHED_WITHIN && pin.is_expired(*removed_at)
+        Arc::clone(&self.feed).removed_pins(move |Removed { removed_at, pin, owner, .. }| {
+            now.saturating_since(*removed_at) < BATCHED_WITHIN && (pin.is_expired(*removed_at) || owner.is_followed())
         })
     }
 
     /// Why a member cannot give up its content: it can have a block of such a pin that no staying member shows.
-    pub(super) async fn just_expired_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
-        let needing = self.only_at(peer, || self.just_expired()).await?;
+    pub(super) async fn just_ended_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
+        if !self.can_have_open_batches() {
+            return Ok(None);
+        }
+        let mut needing = self.only_at(peer, || self.just_ended()).await?;
+        if needing.is_none() && peer != self.parts.rpc.me() {
+            needing = self.unseen_removal().await?;
+        }
         Ok(needing.map(|cid| {
             Waiting::without_pins(format!(
-                "it can have the only copy of {cid}, which has just expired, and a Go peer can have a renewal in its open \
-                 batch: wait until no such pin has expired for five minutes"
+                "it can have the only copy of {cid}, whose pin has just ended, and a Go peer can have a renewal in its open \
+                 batch: wait until no such pin has ended for five minutes"
             ))
         }))
+    }
+
+    /// A recent removal that only another member knows, as after this peer has joined.
+    async fn unseen_removal(&self) -> Result<Option<Cid>, ClusterError> {
+        let mut recent = TrashQuery::default();
+        let now = self.parts.clock.now().wall.unix_secs();
+        recent.since = Some(Timestamp::from_unix(now.saturating_sub_unsigned(BATCHED_WITHIN.as_secs()), 0));
+        let unseen = self.feed.find_unseen(recent, self.roster.quorum().await?.present, async |_| false).await?;
+        Ok(unseen.map(|entry| entry.cid))
+    }
+
+    fn can_have_open_batches(&self) -> bool {
+        self.feed.is_open() && self.roster.has_bridged_members()
     }
 }
 

@@ -77,7 +77,7 @@ impl MainCluster {
         if self.can_lack_changes().await && self.can_have_removed_content(peer).await? {
             return Ok(Some(Waiting::without_pins(trash_needed())));
         }
-        self.just_expired_at(peer).await
+        self.just_ended_at(peer).await
     }
 
     /// One of these pins of which this member can have a block, also the root, that no staying one has.
