@@ -97,7 +97,7 @@ impl MainCluster {
                 Some(Doubt::Trash(pin)) if !is_behind => Some(unexplored(pin)),
                 _ => is_behind.then(|| BEHIND.into()),
             };
-            let ended = this.just_ended().map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
+            let ended = this.just_ended().await?;
             Ok(Some((this.trash_to_keep(doubt, unproven).await?.chain(ended).boxed(), None)))
         });
         Ok(lists.try_flatten().boxed())

@@ -12,9 +12,10 @@ use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
-use cluster_types::trash::{Removed, TrashQuery};
-use cluster_types::{Cid, PeerId, Pin, Timestamp, Waiting};
-use futures::{StreamExt, stream};
+use cluster_types::trash::Removed;
+use cluster_types::{Cid, PeerId, Pin, PinOptions, Timestamp, Waiting};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -51,26 +52,29 @@ impl MainCluster {
     }
 
     /// The pins that have ended without a client's order, and so recently that a renewal can be on its way: by their expiry, or as
-    /// earlier versions of a name.
-    pub(super) fn just_ended(&self) -> PageStream<Pin, ClusterError> {
-        if !self.can_have_open_batches() {
-            return stream::empty().boxed();
-        }
-        let now = self.parts.clock.now().wall;
-        Arc::clone(&self.feed).removed_pins(move |Removed { removed_at, pin, owner, .. }| {
-            now.saturating_since(*removed_at) < BATCHED_WITHIN && (pin.is_expired(*removed_at) || owner.is_followed())
-        })
+    /// earlier versions of a name. So can any that only these other members have seen, as after a join or the loss of the datastore.
+    fn just_ended_among(&self, members: &BTreeSet<PeerId>) -> PageStream<Pin, ClusterError> {
+        let now = self.parts.clock.now().wall.unix_secs();
+        let since = Timestamp::from_unix(now.saturating_sub_unsigned(BATCHED_WITHIN.as_secs()), 0);
+        let own = Arc::clone(&self.feed).removed_pins(move |Removed { removed_at, pin, owner, .. }| {
+            *removed_at >= since && (pin.is_expired(*removed_at) || owner.is_followed())
+        });
+        let others = members.iter().filter(|member| **member != self.parts.rpc.me());
+        let unseen = Vec::from_iter(others.map(|member| Arc::clone(&self.feed).removed_only_at(*member, since)));
+        let as_pins = |cids: Vec<Cid>| cids.into_iter().map(|cid| Pin::new(cid, PinOptions::default())).collect();
+        own.chain(stream::iter(unseen).flatten().map_ok(as_pins)).boxed()
+    }
+
+    /// The roots of such pins, which garbage collection must keep.
+    pub(super) async fn just_ended(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        let Some(members) = self.members_next_to_batches().await? else { return Ok(stream::empty().boxed()) };
+        Ok(self.just_ended_among(&members).map_ok(|pins| pins.iter().map(|pin| pin.cid).collect()).boxed())
     }
 
     /// Why a member cannot give up its content: it can have a block of such a pin that no staying member shows.
     pub(super) async fn just_ended_at(&self, peer: PeerId) -> Result<Option<Waiting>, ClusterError> {
-        if !self.can_have_open_batches() {
-            return Ok(None);
-        }
-        let mut needing = self.only_at(peer, || self.just_ended()).await?;
-        if needing.is_none() && peer != self.parts.rpc.me() {
-            needing = self.unseen_removal().await?;
-        }
+        let Some(members) = self.members_next_to_batches().await? else { return Ok(None) };
+        let needing = self.only_at(peer, || self.just_ended_among(&members)).await?;
         Ok(needing.map(|cid| {
             Waiting::without_pins(format!(
                 "it can have the only copy of {cid}, whose pin has just ended, and a Go peer can have a renewal in its open \
@@ -79,17 +83,14 @@ impl MainCluster {
         }))
     }
 
-    /// A recent removal that only another member knows, as after this peer has joined.
-    async fn unseen_removal(&self) -> Result<Option<Cid>, ClusterError> {
-        let mut recent = TrashQuery::default();
-        let now = self.parts.clock.now().wall.unix_secs();
-        recent.since = Some(Timestamp::from_unix(now.saturating_sub_unsigned(BATCHED_WITHIN.as_secs()), 0));
-        let unseen = self.feed.find_unseen(recent, self.roster.quorum().await?.present, async |_| false).await?;
-        Ok(unseen.map(|entry| entry.cid))
-    }
-
-    fn can_have_open_batches(&self) -> bool {
-        self.feed.is_open() && self.roster.has_bridged_members()
+    /// The members that can be asked for their removals. `None`: no peer can have an open batch.
+    async fn members_next_to_batches(&self) -> Result<Option<BTreeSet<PeerId>>, ClusterError> {
+        if !self.feed.is_open() || !self.roster.has_bridged_members() {
+            return Ok(None);
+        }
+        let mut members = self.roster.quorum().await?.present;
+        members.retain(|member| !self.parts.rpc.is_silent(member));
+        Ok(Some(members))
     }
 }
 

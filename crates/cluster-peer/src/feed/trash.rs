@@ -11,7 +11,7 @@ use cluster_core::pinset::{follow, labels, requests};
 use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
 use cluster_types::trash::{Remains, Removed, Restored, TrashQuery};
-use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinOptions, PinType, Requests, Timestamp};
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
@@ -23,6 +23,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
 const UNANSWERED: &str = "this peer has no further entries, but a member that does not answer can have more in its trash: repeat \
                           the restore when `ipfs-cluster-ctl health` misses no peer";
+const UNLISTED: &str =
+    "a member does not list what it has just removed: retry when `ipfs-cluster-ctl health` misses no peer";
 const UNASKED: &str = "this peer has no further entries, but a member that runs an earlier version can have more in its trash: \
                        repeat the restore there";
 
@@ -168,7 +170,7 @@ impl Feed {
                 self.catch_up().await?;
                 // The removal of a request that is still here is on its way, unless a lookup can have made it again.
                 let is_unseen = |(cid, owner): &&(Cid, Owner)| {
-                    !trash::latest(&*self.store, cid, owner).is_ok_and(|own| own.is_some_and(|own| query.matches(&own)))
+                    !self.has_removal(&query, cid, owner)
                         && (is_of_name(owner)
                             || self.state.requests(cid).is_ok_and(|now| !now.by_owner.contains_key(owner)))
                 };
@@ -179,6 +181,30 @@ impl Feed {
         };
         members.remove(&self.rpc.me());
         Ok(try_join_all(members.into_iter().map(check)).await?.into_iter().flatten().next())
+    }
+
+    /// The CIDs that a member has removed since a time, and of which this trash lacks that removal. Earlier versions list none.
+    pub(crate) fn removed_only_at(self: Arc<Self>, member: PeerId, since: Timestamp) -> PageStream<Cid, ClusterError> {
+        let mut query = TrashQuery::default();
+        query.since = Some(since);
+        let pages = self.rpc.stream::<Accounts::RemovedRequests>(Target::Peer(member), query.clone());
+        let unseen = stream::try_unfold((self, query, pages), |(this, query, mut pages)| async move {
+            let page = match in_time(&*this.clock, 2 * ANSWERED_WITHIN, pages.next()).await {
+                Some(Some(Ok(page))) => page,
+                Some(None) => return Ok(None),
+                Some(Some(Err(error))) if error.is_unknown_call() => return Ok(None),
+                _ => return Err(ClusterError::NotReady(UNLISTED)),
+            };
+            this.catch_up().await?;
+            let unseen = page.into_iter().filter(|(cid, owner)| !this.has_removal(&query, cid, owner));
+            let cids = blocking(|| unseen.map(|(cid, _)| cid).collect());
+            Ok(Some((cids, (this, query, pages))))
+        });
+        unseen.boxed()
+    }
+
+    fn has_removal(&self, query: &TrashQuery, cid: &Cid, owner: &Owner) -> bool {
+        trash::latest(&*self.store, cid, owner).is_ok_and(|own| own.is_some_and(|own| query.matches(&own)))
     }
 
     async fn other_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
