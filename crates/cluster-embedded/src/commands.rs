@@ -115,7 +115,7 @@ impl Keys for EmbeddedContent {
     }
 
     async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
-        self.node.lookup_within(name, search).await
+        self.node.lookup_current(name, search).await
     }
 }
 

@@ -27,11 +27,13 @@ use cluster_component::component::{
 use cluster_component::config::Settings;
 use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
+use cluster_component::ipfs_node::NameSearch;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::explain::Announcement;
+use cluster_types::follow::Edition;
 use cluster_types::integrity::{NOT_KNOWN, StoredLinks};
 use cluster_types::purge::Purged;
 use cluster_types::store::Datastore;
@@ -398,14 +400,26 @@ impl IpfsConnector for Embedded {
     }
 
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
+        Ok(self.resolve_name(path).await?.0)
+    }
+
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
         // A denied CID can still be unpinned.
         if let Some(cid) = path.bare_cid() {
-            return Ok(cid);
+            return Ok((cid, None));
         }
         self.node.own.denied.check_path(&path)?;
-        let path = rooted(&path, |name| self.node.lookup_current(name)).await?;
-        Ok(self.node.follow(path.root, &path.names).await?.cid)
+        let first = &std::sync::OnceLock::new();
+        let lookup = |name: String| async move {
+            let target = self.node.lookup_current(name.clone(), NameSearch::default()).await?;
+            if let Some(edition) = self.node.edition(&name, &target) {
+                first.get_or_init(|| edition);
+            }
+            Ok(target)
+        };
+        let path = rooted(&path, lookup).await?;
+        Ok((self.node.follow(path.root, &path.names).await?.cid, first.get().copied()))
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

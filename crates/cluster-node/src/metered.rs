@@ -11,6 +11,7 @@ use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_types::explain::Announcement;
+use cluster_types::follow::Edition;
 use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::Purged;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
@@ -91,6 +92,10 @@ impl IpfsConnector for Metered {
 
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
         self.inner.resolve(path).await
+    }
+
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
+        self.inner.resolve_name(path).await
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

@@ -10,6 +10,7 @@ use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::{PAGE_MAX, PageStream};
+use cluster_types::follow::Edition;
 use cluster_types::integrity::StoredLinks;
 use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, PinProgress, RepoGcKey, RepoStat,
@@ -42,6 +43,8 @@ pub struct World {
     pub noticed: BTreeSet<Cid>,
     /// The CIDs that paths resolve to.
     pub paths: BTreeMap<String, Cid>,
+    /// The IPNS records that some of them come from.
+    pub editions: BTreeMap<String, Edition>,
     /// The size of its repository, and the limit.
     pub repo: RepoStat,
     /// Pinning these CIDs fails with this message.
@@ -119,6 +122,7 @@ impl Default for FakeConnector {
             damaged: BTreeSet::new(),
             noticed: BTreeSet::new(),
             paths: BTreeMap::new(),
+            editions: BTreeMap::new(),
             repo: RepoStat { repo_size: 1_000, storage_max: 10_000 },
             unpinnable: BTreeMap::new(),
             stuck: BTreeMap::new(),
@@ -401,6 +405,10 @@ impl IpfsConnector for FakeConnector {
         }
         let parsed = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
         parsed.bare_cid().ok_or_else(|| ConnectorError::Refused(format!("no link named in {path}")))
+    }
+
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
+        Ok((self.resolve(path).await?, self.world().editions.get(path).copied()))
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

@@ -18,6 +18,15 @@ pub const WORD_LABELS: &str = "labels=";
 /// The most versions that are kept.
 pub const KEEP_MAX: u32 = 1_000;
 
+/// Which of the records of an IPNS name a lookup has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Edition {
+    /// The name.
+    pub key: PeerId,
+    /// A later record has a greater one.
+    pub sequence: u64,
+}
+
 /// What a pin records about a name that has led to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Followed {

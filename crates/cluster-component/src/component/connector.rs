@@ -8,6 +8,7 @@ use crate::ports::Block;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::explain::Announcement;
+use cluster_types::follow::Edition;
 use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::Purged;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
@@ -68,6 +69,14 @@ pub trait IpfsConnector: Component {
     /// # Errors
     /// When the path does not exist or cannot be resolved.
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError>;
+
+    /// The same, with the first IPNS record on the way. By default that is not known.
+    ///
+    /// # Errors
+    /// As [`resolve`](Self::resolve).
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
+        Ok((self.resolve(path).await?, None))
+    }
 
     /// The size of the daemon's repository, and its limit.
     ///

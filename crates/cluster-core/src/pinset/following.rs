@@ -10,6 +10,7 @@
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
+//! follow/HASH/edition            the key and the sequence number of the latest IPNS record that a lookup has found
 //! follow/HASH/plain              the CID that a client has last pinned by the path, without following it. The byte 1: any
 //! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
@@ -38,7 +39,7 @@ use super::follow::time_after;
 use super::labels;
 use super::terms::Terms;
 use cluster_types::account::Records;
-use cluster_types::follow::{Followed, KEY_PREFIX};
+use cluster_types::follow::{Edition, Followed, KEY_PREFIX};
 use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Cid, Edit, PeerId, Pin, StateEntry, Timestamp};
 use std::cmp::Reverse;
@@ -53,6 +54,7 @@ const OWED_MAX: usize = 1_000;
 const CAUSE: &str = "cause/";
 const IMPORTED: &str = "imported/";
 const WORD_NUMBER: &str = "version=";
+const EDITION: &str = "edition";
 const LABELS: &str = "labels";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
@@ -209,6 +211,29 @@ impl Following {
     #[must_use]
     pub fn pin_plainly(&self, cid: Cid) -> Vec<Edit> {
         Vec::from_iter((!self.stands_for(cid)).then(|| Edit::Record(self.key("plain"), Some(cid.to_bytes()))))
+    }
+
+    /// The edits by which a lookup has found this record.
+    ///
+    /// # Errors
+    /// With its sequence number, if a later record is known: the publisher can be in an older state.
+    pub fn note_edition(&self, found: Edition) -> Result<Vec<Edit>, u64> {
+        let of_key = format!("{} ", found.key);
+        let parse = |record: &Vec<u8>| str::from_utf8(record).ok()?.strip_prefix(&of_key)?.parse::<u64>().ok();
+        match self.records.get(&self.key(EDITION)).and_then(parse) {
+            Some(known) if known > found.sequence => Err(known),
+            // A name without records must not seem to have any.
+            known if known == Some(found.sequence) || self.is_unknown() => Ok(Vec::new()),
+            _ => Ok(self.accept_edition(Some(found))),
+        }
+    }
+
+    /// The edits by which a client accepts the record that the name has now.
+    #[must_use]
+    pub fn accept_edition(&self, found: Option<Edition>) -> Vec<Edit> {
+        let record = found.map(|found| format!("{} {}", found.key, found.sequence).into_bytes());
+        let is_news = self.records.get(&self.key(EDITION)) != record.as_ref();
+        Vec::from_iter(is_news.then(|| Edit::Record(self.key(EDITION), record)))
     }
 
     /// Whether a peer has made this version by itself, and no client has removed it since.

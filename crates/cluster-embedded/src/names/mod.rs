@@ -17,7 +17,8 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::NameSearch;
 use cluster_component::ports::{Clock, in_time};
 use cluster_transport::{NameError, Names as Dns};
-use cluster_types::{IpfsPath, PeerId, peer_id};
+use cluster_types::follow::Edition;
+use cluster_types::{IpfsPath, PeerId, Timestamp, peer_id};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -193,19 +194,26 @@ impl Node {
         self.lookup_within(name, NameSearch::default()).await
     }
 
-    /// The same for a pin, which must not get an earlier answer while DNS is away.
-    pub(crate) async fn lookup_current(&self, name: String) -> Result<NameTarget, ConnectorError> {
+    /// The same for a pin or a command, which must not get an earlier answer while DNS is away.
+    pub(crate) async fn lookup_current(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
         let domain = as_domain(&name);
         let is_silent = || self.names.is_silent(&domain, self.clock.now().mono);
         let was_silent = is_silent();
-        let mut target = self.lookup(name).await;
+        let mut target = self.lookup_within(name, search).await;
         if was_silent && !target.as_ref().is_err_and(ConnectorError::is_blocked) {
             target = self.names.refresh(domain.clone(), &*self.clock).await;
         }
         target.and_then(|target| if is_silent() { Err(unanswered(&domain)) } else { Ok(target) })
     }
 
-    pub(crate) async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
+    /// Which record of an IPNS name a target is from.
+    pub(crate) fn edition(&self, name: &str, target: &NameTarget) -> Option<Edition> {
+        let key = peer_id::parse(name).ok()?;
+        let record = Record::verify(key, target.record.clone()?, Timestamp::ZERO).ok()?;
+        Some(Edition { key, sequence: record.sequence })
+    }
+
+    async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
         self.own.denied.check_name(&name)?;
         if let Ok(key) = peer_id::parse(&name) {
             return self.lookup_key(key, &name, search).await;

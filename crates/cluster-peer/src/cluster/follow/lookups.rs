@@ -73,7 +73,7 @@ impl MainCluster {
             // A peer that writes no records does not give the terms of a start to the earlier versions either.
             return if name.following.is_own(Version::of(pin, latest)) { Ok(()) } else { self.raise_late(path).await };
         }
-        let resolved = self.parts.connector.resolve(path).await;
+        let resolved = self.resolve_latest(path).await;
         self.raise_late(path).await?;
         if let Ok(cid) = resolved
             && !follow::is_latest(cid, &name.versions, self.parts.clock.now().wall)
@@ -82,6 +82,21 @@ impl MainCluster {
         }
         self.relabel_late(path).await?;
         self.remove_superseded(path, resolved?).await
+    }
+
+    /// Fails for an earlier IPNS record than the cluster has seen. Its content would replace the latest version.
+    async fn resolve_latest(&self, path: &str) -> Result<Cid, ClusterError> {
+        let (cid, edition) = self.parts.connector.resolve_name(path).await?;
+        let Some(edition) = edition else { return Ok(cid) };
+        let edits = self.read_name(path)?.following.note_edition(edition).map_err(|known| {
+            ClusterError::Invalid(format!(
+                "its IPNS record has the sequence number {}, but one with {known} was seen before: publish it again with \
+                 `--sequence {}`, or accept this record with `ipfs-cluster-ctl pin add --follow`",
+                edition.sequence,
+                known.saturating_add(1)
+            ))
+        })?;
+        self.pin_log.log_records(edits).await.map(|()| cid)
     }
 
     /// Pins the answer of a lookup that began when `latest` was the latest version.

@@ -17,7 +17,7 @@ use cluster_component::errors::ClusterError;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
-use cluster_types::follow::{Followed, followed_path};
+use cluster_types::follow::{Edition, Followed, followed_path};
 use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests};
 use name::Name;
 
@@ -38,12 +38,13 @@ impl MainCluster {
             let pin = self.log_pin(Pin::new(self.parts.connector.resolve(path).await?, options)).await?;
             return self.log_plain_pin(path, pin.cid).await.map(|()| pin);
         };
-        let pin = Pin::new(self.parts.connector.resolve(path).await?, options);
+        let (cid, edition) = self.parts.connector.resolve_name(path).await?;
+        let pin = Pin::new(cid, options);
         let path = name;
         self.parts.consensus.wait_for_sync().await?;
         self.pass_barrier().await;
         self.followed.complete().await?;
-        let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, before);
+        let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, edition, before);
         let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;
         self.as_logged(&Owner::followed(&path), self.noted(logged)).await
     }
@@ -62,6 +63,7 @@ impl MainCluster {
         mut name: Name,
         mut pin: Pin,
         keep: u32,
+        edition: Option<Edition>,
         before: Requests,
     ) -> Result<Change<Option<Requests>>, ClusterError> {
         let path = &name.path.clone();
@@ -88,6 +90,7 @@ impl MainCluster {
         let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
         name.record(name.following.forget(&replaced));
         name.record(name.following.start(version));
+        name.record(name.following.accept_edition(edition));
         name.record(name.following.set_terms(version, terms, writer));
         name.record(name.following.set_labels(&labels::of_start(&pin, path, entry), writer));
         Ok(name.decided(Some(logged)))

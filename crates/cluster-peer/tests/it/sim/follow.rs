@@ -11,7 +11,7 @@ use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock as _;
 use cluster_testkit::disk::DiskFault;
-use cluster_types::follow::Followed;
+use cluster_types::follow::{Edition, Followed};
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinMode, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
@@ -52,6 +52,26 @@ fn the_old_version_stays_until_the_new_one_has_all_its_copies() {
     cluster.peers[2].daemon.world().unpinnable.clear();
     cluster.run(300);
     assert_eq!(pinned(&cluster), [2], "the other peers still get the old answer, and do not act on it");
+}
+
+#[test]
+fn an_earlier_ipns_record_replaces_no_version_until_a_client_accepts_it() {
+    let cluster = following();
+    let publish = |item, sequence| {
+        point(&cluster, &[0], item);
+        cluster.peers[0].daemon.world().editions.insert(PATH.into(), Edition { key: cluster.id(0), sequence });
+    };
+    let condition = || cluster.ask(0, |c| c.health()).expect("reported").status;
+    publish(2, 7);
+    assert_eq!(pinned(&cluster), [2]);
+
+    publish(1, 6);
+    assert_eq!((pinned(&cluster), condition()), (vec![2], Condition::Degraded));
+
+    let mut options = PinOptions::default();
+    Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    assert_eq!((pinned(&cluster), condition()), (vec![1], Condition::Ok));
 }
 
 #[test]
