@@ -91,7 +91,7 @@ impl Blockstore {
         }
         let mut row = self.row(cid.hash())?;
         while let Some(location) = row {
-            if let Some(record) = self.unless_damaged(cid.hash(), location, read(location))? {
+            if let Some(record) = self.unless_damaged(location, read(location))? {
                 self.set_damaged(cid.hash(), location, false)?;
                 return Ok(Some(Bytes::from(record.bytes).slice(record.data_at..)));
             }
@@ -107,19 +107,10 @@ impl Blockstore {
     }
 
     /// Turns the errors that mean a lost block into `None`.
-    fn unless_damaged(
-        &self,
-        key: &Key,
-        at: Location,
-        read: io::Result<Option<Record>>,
-    ) -> Result<Option<Record>, BlockError> {
+    fn unless_damaged(&self, at: Location, read: io::Result<Option<Record>>) -> Result<Option<Record>, BlockError> {
         read.or_else(|error| {
             self.disks.of(at.segment).check_marker();
-            if is_loss(&error) {
-                return Ok(None);
-            }
-            self.files.note_failed(at.segment, at.offset.into()..at.end(key));
-            Err(BlockError::io(&self.disks.path(at.segment), &error))
+            if is_loss(&error) { Ok(None) } else { Err(BlockError::io(&self.disks.path(at.segment), &error)) }
         })
     }
 
@@ -194,7 +185,7 @@ impl Blockstore {
         Ok(())
     }
 
-    /// A warning about a segment that exists, and that a read has failed at.
+    /// A warning about a segment that exists, and that a read could not open.
     pub(crate) fn unreadable_segment(&self) -> Option<String> {
         self.files.refusal()
     }
@@ -282,7 +273,7 @@ impl Blockstore {
             let mut checker = self.checker();
             for (key, at) in rows {
                 if parts.get(&at.segment).is_some_and(|from| at.end(&key) > *from) {
-                    let record = self.unless_damaged(&key, at, checker.read(&key, at))?;
+                    let record = self.unless_damaged(at, checker.read(&key, at))?;
                     self.set_damaged(&key, at, record.is_none())?;
                 }
             }

@@ -4,7 +4,8 @@ use super::calls::{Calls, DiskFile};
 use super::disks::{Disks, is_loss};
 use cluster_types::integrity::NOT_KNOWN;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use rustix::io::Errno;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -26,8 +27,6 @@ struct Open {
     closes: u64,
     /// The segments that the last attempt could not open, although they are not lost.
     refused: BTreeSet<u32>,
-    /// For each segment, the last bytes whose read has failed, although they are not lost.
-    failed: BTreeMap<u32, Range<u64>>,
 }
 
 impl Files {
@@ -59,29 +58,22 @@ impl Files {
         Ok(file)
     }
 
-    /// Reads a part of a segment.
+    /// Reads a part of a segment. Once the file is open, any error is one of its disk, whatever number the file system gives it.
     pub(super) fn read(&self, segment: u32, part: Range<u64>) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (part.end - part.start) as usize];
-        self.get(segment)?.quick(move |file| file.read_exact_at(&mut bytes, part.start).map(|()| bytes))
+        let as_loss = |error| if is_loss(&error) { error } else { Errno::IO.into() };
+        self.get(segment)?
+            .quick(move |file| file.read_exact_at(&mut bytes, part.start).map(|()| bytes).map_err(as_loss))
     }
 
-    /// Remembers a read that has failed for another cause than a loss.
-    pub(super) fn note_failed(&self, segment: u32, part: Range<u64>) {
-        self.open.lock().failed.insert(segment, part);
-    }
-
-    /// A warning about a segment that still cannot be opened or read. Its blocks are not damaged, so no status shows that.
+    /// A warning about a segment that still cannot be opened. Its blocks are not damaged, so no status shows that.
     pub(super) fn refusal(&self) -> Option<String> {
-        let unopened = Vec::from_iter(self.open.lock().refused.iter().map(|segment| (*segment, 0..0)));
-        let failed = self.open.lock().failed.clone();
-        unopened.into_iter().chain(failed).find_map(|(segment, part)| {
-            let Some(error) = self.read(segment, part.clone()).err().filter(|error| !is_loss(error)) else {
-                self.open.lock().failed.retain(|number, bytes| (*number, &*bytes) != (segment, &part));
-                return None;
-            };
+        let refused = self.open.lock().refused.clone();
+        refused.into_iter().find_map(|segment| {
+            let error = self.get(segment).err().filter(|error| !is_loss(error))?;
             Some(format!(
-                "{NOT_KNOWN} which copies are whole, because the blocks in {} cannot be read: {error} (check its owner, its \
-                 mode and its file system)",
+                "{NOT_KNOWN} which copies are whole, because the blocks in {} cannot be read: {error} (check its owner \
+                 and its mode)",
                 self.disks.path(segment).display()
             ))
         })
@@ -122,18 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_has_failed_leaves_a_doubt_until_it_succeeds() {
+    fn any_failed_read_of_an_open_segment_is_a_loss() {
         let folder = tempfile::tempdir().expect("a folder");
         let files = files_in(folder.path());
-        let path = files.disks.path(1);
         // A folder can be opened, but not read.
-        std::fs::create_dir(&path).expect("made");
+        std::fs::create_dir(files.disks.path(1)).expect("made");
 
-        files.note_failed(1, 2..4);
-        assert!(files.refusal().is_some_and(|warning| warning.starts_with(NOT_KNOWN)));
-
-        std::fs::remove_dir(&path).and_then(|()| std::fs::write(&path, "bytes")).expect("replaced");
-        files.close(1);
-        assert_eq!(files.refusal(), None);
+        assert!(files.read(1, 2..4).is_err_and(|error| is_loss(&error)));
     }
 }
