@@ -233,6 +233,9 @@ impl Embedded {
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         let collected = self.node.removing(Scope::Garbage, |node, roots| {
             let collected = node.store.collect(roots);
+            if node.store.take_recovered() {
+                node.own.reports.add_all();
+            }
             if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
                 && node.note_damaged(roots.iter().copied().map(Cid))?
             {

@@ -13,6 +13,7 @@ use dag::links::Walk;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 /// A segment is rewritten if more than this part of it (one twentieth) is garbage.
 const GARBAGE_PART: u64 = 20;
@@ -357,7 +358,14 @@ impl Blockstore {
         if (row.segment, u64::from(row.offset)) == (number, offset) {
             return Ok(!row.is_damaged() || record.matches_hash());
         }
-        Ok(self.checker().get(&Cid::new_v1(dag::RAW, record.key))?.is_none() && record.matches_hash())
+        let replaces = self.checker().get(&Cid::new_v1(dag::RAW, record.key))?.is_none() && record.matches_hash();
+        self.has_recovered.fetch_or(replaces, Ordering::Relaxed);
+        Ok(replaces)
+    }
+
+    /// Whether a rewrite has found a good record of a damaged block since the last call.
+    pub(crate) fn take_recovered(&self) -> bool {
+        self.has_recovered.swap(false, Ordering::Relaxed)
     }
 
     /// Copies the blocks from this offset on that the index knows. Returns how many of them cannot be read.

@@ -53,6 +53,7 @@ use segment::{Key, LEAF, Location};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 
@@ -87,6 +88,8 @@ pub struct Blockstore {
     arrived: AtomicU64,
     /// How often damage was noticed since the start. It changes while `log` is locked.
     damages: AtomicU64,
+    /// See [`take_recovered`](Self::take_recovered).
+    has_recovered: AtomicBool,
     noticed: Notify,
     /// Segments whose blocks from an offset on must be checked. Held while the files are compared with the index, and
     /// while a segment is removed, so that it is not taken for lost.
