@@ -1,6 +1,6 @@
 //! Walks over the content of pins through the blocks of several peers. Only links travel, and nothing is fetched.
 
-use super::{Asked, CALL_TIMEOUT, Census};
+use super::{Asked, CALL_TIMEOUT, Census, Question};
 use crate::usage::known;
 use cluster_component::PageStream;
 use cluster_component::component::StateRead;
@@ -92,19 +92,23 @@ impl Census {
         matches!(in_time(&*self.clock, CALL_TIMEOUT, pages.next()).await, Some(Some(Err(error))) if error.is_unknown_call())
     }
 
-    /// Leaves out the pins whose roots a peer fails to read now. Its statuses do not show a disk that has just gone back to an
-    /// older state.
+    /// Leaves out the pins whose roots a peer fails to read now, and has it check these copies. Its statuses do not show a disk
+    /// that has just gone back to an older state. One that withholds links is taken at its word.
     pub(crate) async fn with_stored_roots(&self, asked: Asked) -> Asked {
-        let read = async |(peer, mut cids): (PeerId, Vec<Cid>)| {
-            let mut store = Stores::new(self, [peer]).reading_leaves();
-            let mut found = Vec::new();
-            for group in cids.chunks(BLOCKS_AT_ONCE) {
-                let answers = store.ask(group).await.into_iter();
-                found.extend(answers.map(|it| matches!(it, StoredLinks::Stored(_) | StoredLinks::Unproven)));
+        let occasion = self.clock.now().wall.unix_nanos().cast_unsigned();
+        let read = async |(peer, cids): (PeerId, Vec<Cid>)| {
+            if self.withholds_links(peer).await {
+                return (peer, cids);
             }
-            let mut found = found.into_iter();
-            cids.retain(|_| found.next() == Some(true));
-            (peer, cids)
+            let mut store = Stores::new(self, [peer]).reading_leaves();
+            let (mut stored, mut lacking) = (Vec::new(), Vec::new());
+            for group in cids.chunks(BLOCKS_AT_ONCE) {
+                for (cid, links) in group.iter().zip(store.ask(group).await) {
+                    if is_stored(&links) { &mut stored } else { &mut lacking }.push(*cid);
+                }
+            }
+            self.take(Question::Confirm(occasion), [(peer, lacking)].into()).await;
+            (peer, stored)
         };
         join_all(asked.into_iter().map(read)).await.into_iter().collect()
     }
