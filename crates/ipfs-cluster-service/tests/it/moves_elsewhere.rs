@@ -146,6 +146,8 @@ fn proc_damage_that_a_collection_finds_at_a_peer_of_the_reference_counts_until_o
     let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
     let peers = places.each_ref().map(|place| Peer::start(place.path()));
     peers.iter().for_each(|peer| can_choose(peer, 3));
+    // A Go peer collects nothing while a member still looks for its roots.
+    until(&peers[0], &["health"], |health| health.starts_with("ok"));
     let body = r#"{"Error":"could not retrieve links for bafkqaaa"}"#.into();
     let damage = cluster_testkit::kubo::Scripted { status: 200, headers: Vec::new(), body };
     first.kubo.world().scripted.insert("POST /api/v0/repo/gc?stream-errors=true".into(), damage);
