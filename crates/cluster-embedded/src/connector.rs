@@ -406,23 +406,21 @@ impl IpfsConnector for Embedded {
         Ok(self.resolve_name(path).await?.0)
     }
 
-    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Vec<Edition>), ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
         // A denied CID can still be unpinned.
         if let Some(cid) = path.bare_cid() {
-            return Ok((cid, None));
+            return Ok((cid, Vec::new()));
         }
         self.node.own.denied.check_path(&path)?;
-        let first = &std::sync::OnceLock::new();
+        let editions = &Mutex::new(Vec::new());
         let lookup = |name: String| async move {
             let target = self.node.lookup_current(name.clone(), NameSearch::default()).await?;
-            if let Some(edition) = self.node.edition(&name, &target) {
-                first.get_or_init(|| edition);
-            }
+            editions.lock().extend(self.node.edition(&name, &target));
             Ok(target)
         };
         let path = rooted(&path, lookup).await?;
-        Ok((self.node.follow(path.root, &path.names).await?.cid, first.get().copied()))
+        Ok((self.node.follow(path.root, &path.names).await?.cid, editions.lock().clone()))
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

@@ -94,7 +94,7 @@ impl IpfsConnector for Metered {
         self.inner.resolve(path).await
     }
 
-    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Vec<Edition>), ConnectorError> {
         self.inner.resolve_name(path).await
     }
 

@@ -44,7 +44,7 @@ pub struct World {
     /// The CIDs that paths resolve to.
     pub paths: BTreeMap<String, Cid>,
     /// The IPNS records that some of them come from.
-    pub editions: BTreeMap<String, Edition>,
+    pub editions: BTreeMap<String, Vec<Edition>>,
     /// The size of its repository, and the limit.
     pub repo: RepoStat,
     /// Pinning these CIDs fails with this message.
@@ -407,8 +407,8 @@ impl IpfsConnector for FakeConnector {
         parsed.bare_cid().ok_or_else(|| ConnectorError::Refused(format!("no link named in {path}")))
     }
 
-    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
-        Ok((self.resolve(path).await?, self.world().editions.get(path).copied()))
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Vec<Edition>), ConnectorError> {
+        Ok((self.resolve(path).await?, self.world().editions.get(path).cloned().unwrap_or_default()))
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

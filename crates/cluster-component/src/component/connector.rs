@@ -70,12 +70,12 @@ pub trait IpfsConnector: Component {
     /// When the path does not exist or cannot be resolved.
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError>;
 
-    /// The same, with the first IPNS record on the way. By default that is not known.
+    /// The same, with the IPNS records on the way. By default these are not known.
     ///
     /// # Errors
     /// As [`resolve`](Self::resolve).
-    async fn resolve_name(&self, path: &str) -> Result<(Cid, Option<Edition>), ConnectorError> {
-        Ok((self.resolve(path).await?, None))
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Vec<Edition>), ConnectorError> {
+        Ok((self.resolve(path).await?, Vec::new()))
     }
 
     /// The size of the daemon's repository, and its limit.

@@ -10,7 +10,7 @@
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
-//! follow/HASH/edition            the key and the sequence number of the latest IPNS record that a lookup has found
+//! follow/HASH/edition/KEY        the highest sequence number that a lookup has found in the IPNS records of this key
 //! follow/HASH/plain              the CID that a client has last pinned by the path, without following it. The byte 1: any
 //! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
@@ -54,7 +54,7 @@ const OWED_MAX: usize = 1_000;
 const CAUSE: &str = "cause/";
 const IMPORTED: &str = "imported/";
 const WORD_NUMBER: &str = "version=";
-const EDITION: &str = "edition";
+const EDITION: &str = "edition/";
 const LABELS: &str = "labels";
 const LAST_NUMBER: &str = "last";
 const LAST_TIME: &str = "last/made";
@@ -213,27 +213,27 @@ impl Following {
         Vec::from_iter((!self.stands_for(cid)).then(|| Edit::Record(self.key("plain"), Some(cid.to_bytes()))))
     }
 
-    /// The edits by which a lookup has found this record.
+    /// The edits by which a lookup has found these records.
     ///
     /// # Errors
-    /// With its sequence number, if a later record is known: the publisher can be in an older state.
-    pub fn note_edition(&self, found: Edition) -> Result<Vec<Edit>, u64> {
-        let of_key = format!("{} ", found.key);
-        let parse = |record: &Vec<u8>| str::from_utf8(record).ok()?.strip_prefix(&of_key)?.parse::<u64>().ok();
-        match self.records.get(&self.key(EDITION)).and_then(parse) {
-            Some(known) if known > found.sequence => Err(known),
-            // A name without records must not seem to have any.
-            known if known == Some(found.sequence) || self.is_unknown() => Ok(Vec::new()),
-            _ => Ok(self.accept_edition(Some(found))),
+    /// With a later record that is known: the publisher can be in an older state.
+    pub fn note_editions(&self, found: &[Edition]) -> Result<Vec<Edit>, Edition> {
+        let mut edits = Vec::new();
+        for edition in found {
+            let key = self.key(&format!("{EDITION}{}", edition.key));
+            match self.records.get(&key).and_then(|record| str::from_utf8(record).ok()?.parse::<u64>().ok()) {
+                Some(sequence) if sequence > edition.sequence => return Err(Edition { sequence, ..*edition }),
+                Some(sequence) if sequence == edition.sequence => {}
+                _ => edits.push(Edit::Record(key, Some(edition.sequence.to_string().into_bytes()))),
+            }
         }
+        Ok(edits)
     }
 
-    /// The edits by which a client accepts the record that the name has now.
+    /// The edits by which any record is accepted again.
     #[must_use]
-    pub fn accept_edition(&self, found: Option<Edition>) -> Vec<Edit> {
-        let record = found.map(|found| format!("{} {}", found.key, found.sequence).into_bytes());
-        let is_news = self.records.get(&self.key(EDITION)) != record.as_ref();
-        Vec::from_iter(is_news.then(|| Edit::Record(self.key(EDITION), record)))
+    pub fn forget_editions(&self) -> Vec<Edit> {
+        self.below(EDITION).map(|(key, _)| Edit::Record(key.clone(), None)).collect()
     }
 
     /// Whether a peer has made this version by itself, and no client has removed it since.

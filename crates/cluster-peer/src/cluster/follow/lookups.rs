@@ -86,16 +86,13 @@ impl MainCluster {
 
     /// Fails for an earlier IPNS record than the cluster has seen. Its content would replace the latest version.
     async fn resolve_latest(&self, path: &str) -> Result<Cid, ClusterError> {
-        let (cid, edition) = self.parts.connector.resolve_name(path).await?;
-        let Some(edition) = edition else { return Ok(cid) };
-        let edits = self.read_name(path)?.following.note_edition(edition).map_err(|known| {
-            ClusterError::Invalid(format!(
-                "its IPNS record has the sequence number {}, but one with {known} was seen before: publish it again with \
-                 `--sequence {}`, or accept this record with `ipfs-cluster-ctl pin add --follow`",
-                edition.sequence,
-                known.saturating_add(1)
-            ))
-        })?;
+        let (cid, editions) = self.parts.connector.resolve_name(path).await?;
+        if editions.is_empty() {
+            return Ok(cid);
+        }
+        let name = self.read_name(path)?;
+        // A name without records must not seem to have any.
+        let edits = if name.following.is_unknown() { Vec::new() } else { name.note_editions(&editions)? };
         self.pin_log.log_records(edits).await.map(|()| cid)
     }
 

@@ -38,13 +38,14 @@ impl MainCluster {
             let pin = self.log_pin(Pin::new(self.parts.connector.resolve(path).await?, options)).await?;
             return self.log_plain_pin(path, pin.cid).await.map(|()| pin);
         };
-        let (cid, edition) = self.parts.connector.resolve_name(path).await?;
+        let (cid, editions) = self.parts.connector.resolve_name(path).await?;
         let pin = Pin::new(cid, options);
         let path = name;
         self.parts.consensus.wait_for_sync().await?;
         self.pass_barrier().await;
         self.followed.complete().await?;
-        let decide = |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, edition, before);
+        let decide =
+            |name, [before]: [Requests; 1]| self.decide_start(name, pin.clone(), asked.keep, &editions, before);
         let logged = self.change_name_in_steps(&path, [pin.cid], decide).await?;
         self.as_logged(&Owner::followed(&path), self.noted(logged)).await
     }
@@ -63,11 +64,16 @@ impl MainCluster {
         mut name: Name,
         mut pin: Pin,
         keep: u32,
-        edition: Option<Edition>,
+        editions: &[Edition],
         before: Requests,
     ) -> Result<Change<Option<Requests>>, ClusterError> {
         let path = &name.path.clone();
         let owner = Owner::followed(path);
+        if name.versions.is_empty() {
+            name.record(name.following.forget_editions());
+        }
+        // Before anything changes, because that can take several steps.
+        name.note_editions(editions)?;
         if pin.options.name.is_empty() {
             pin.options.name = follow::version(&before, path).map_or_else(|| path.clone(), |(own, _)| own.options.name);
         }
@@ -90,7 +96,7 @@ impl MainCluster {
         let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
         name.record(name.following.forget(&replaced));
         name.record(name.following.start(version));
-        name.record(name.following.accept_edition(edition));
+        name.record(name.note_editions(editions)?);
         name.record(name.following.set_terms(version, terms, writer));
         name.record(name.following.set_labels(&labels::of_start(&pin, path, entry), writer));
         Ok(name.decided(Some(logged)))

@@ -10,7 +10,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, requests};
-use cluster_types::follow::Followed;
+use cluster_types::follow::{Edition, Followed};
 use cluster_types::{Cid, Edit, Owner, Pin, Requests, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,6 +45,17 @@ impl Name {
     pub(super) fn record(&mut self, edits: Vec<Edit>) {
         self.following.apply(&edits);
         self.change.add_records(edits);
+    }
+
+    /// The edits by which a lookup has found these IPNS records. Fails if one is older than the cluster has seen.
+    pub(super) fn note_editions(&self, found: &[Edition]) -> Result<Vec<Edit>, ClusterError> {
+        self.following.note_editions(found).map_err(|Edition { key, sequence }| {
+            ClusterError::Invalid(format!(
+                "the IPNS record of {key} is older than one that was seen before: publish it again with `--sequence {}`. To \
+                 accept it, unpin the name, and follow it again",
+                sequence.saturating_add(1)
+            ))
+        })
     }
 
     /// Returns its terms, after it has [adopted](Following::adopt) those that only a version has.

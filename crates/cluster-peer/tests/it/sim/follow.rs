@@ -55,11 +55,12 @@ fn the_old_version_stays_until_the_new_one_has_all_its_copies() {
 }
 
 #[test]
-fn an_earlier_ipns_record_replaces_no_version_until_a_client_accepts_it() {
+fn an_earlier_ipns_record_replaces_no_version_until_the_name_is_followed_anew() {
     let cluster = following();
     let publish = |item, sequence| {
         point(&cluster, &[0], item);
-        cluster.peers[0].daemon.world().editions.insert(PATH.into(), Edition { key: cluster.id(0), sequence });
+        let chain = vec![Edition { key: cluster.id(1), sequence: 0 }, Edition { key: cluster.id(0), sequence }];
+        cluster.peers[0].daemon.world().editions.insert(PATH.into(), chain);
     };
     let condition = || cluster.ask(0, |c| c.health()).expect("reported").status;
     publish(2, 7);
@@ -68,9 +69,14 @@ fn an_earlier_ipns_record_replaces_no_version_until_a_client_accepts_it() {
     publish(1, 6);
     assert_eq!((pinned(&cluster), condition()), (vec![2], Condition::Degraded));
 
-    let mut options = PinOptions::default();
-    Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
-    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    let follow = || {
+        let mut options = PinOptions::default();
+        Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await })
+    };
+    assert!(follow().is_err_and(|error| error.to_string().contains("--sequence 8")), "a renewal accepts nothing");
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("stopped");
+    follow().expect("pinned");
     assert_eq!((pinned(&cluster), condition()), (vec![1], Condition::Ok));
 }
 
