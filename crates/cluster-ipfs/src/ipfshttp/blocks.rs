@@ -227,8 +227,8 @@ fn cut(error: ClusterError) -> ConnectorError {
     ConnectorError::Invalid(error.to_string())
 }
 
-pub(super) fn head(cid: &Cid) -> Bytes {
-    let disposition = format!("Content-Disposition: form-data; name=\"file\"; filename=\"{cid}\"");
+pub(super) fn head(name: impl std::fmt::Display) -> Bytes {
+    let disposition = format!("Content-Disposition: form-data; name=\"file\"; filename=\"{name}\"");
     format!("--{BOUNDARY}\r\n{disposition}\r\nContent-Type: application/octet-stream\r\n\r\n").into()
 }
 
@@ -238,7 +238,7 @@ pub(super) fn end() -> Bytes {
 
 fn form(blocks: mpsc::Receiver<Block>) -> RequestBody {
     let blocks = stream::unfold(blocks, |mut blocks| async move { blocks.recv().await.map(|block| (block, blocks)) });
-    let parts = blocks.flat_map(|block| stream::iter([head(&block.cid), block.data, Bytes::from_static(b"\r\n")]));
+    let parts = blocks.flat_map(|block| stream::iter([head(block.cid), block.data, Bytes::from_static(b"\r\n")]));
     let parts = parts.chain(stream::iter([end()]));
     StreamBody::new(parts.map(|part| Ok::<_, io::Error>(Frame::data(part)))).boxed_unsync()
 }

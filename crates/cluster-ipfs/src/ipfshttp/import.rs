@@ -106,6 +106,6 @@ fn form(blocks: mpsc::Receiver<Block>) -> (RequestBody, oneshot::Receiver<u64>) 
         let start = dag::car::raw_section_start(block.cid.hash(), block.data.len());
         Some(([start, block.data], Some((blocks, count + 1, counted))))
     });
-    let parts = stream::iter([[head(&root), dag::car::header(&root)]]).chain(sections).flat_map(stream::iter);
+    let parts = stream::iter([[head(root), dag::car::header(&root)]]).chain(sections).flat_map(stream::iter);
     (StreamBody::new(parts.map(|part| Ok::<_, io::Error>(Frame::data(part)))).boxed_unsync(), count)
 }

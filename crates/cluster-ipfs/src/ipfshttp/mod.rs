@@ -12,6 +12,7 @@ mod hashes;
 mod import;
 mod links;
 mod losses;
+mod names;
 mod pins;
 mod purge;
 mod repair;
@@ -38,10 +39,11 @@ use cluster_component::pins_lost;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_types::follow::Edition;
 use cluster_types::integrity::{NOT_KNOWN, StoredLinks};
 use cluster_types::purge::Purged;
 use cluster_types::{
-    Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
+    Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
 };
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -130,12 +132,6 @@ struct IdAnswer {
     id: String,
     #[serde(rename = "Addresses", default)]
     addresses: Option<Vec<String>>,
-}
-
-#[derive(Deserialize)]
-struct PathAnswer {
-    #[serde(rename = "Path")]
-    path: String,
 }
 
 #[derive(Deserialize)]
@@ -317,15 +313,11 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
-        let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
-        if let Some(cid) = path.bare_cid() {
-            return Ok(cid);
-        }
-        let call = format!("resolve?arg={}", escape(path.as_str()));
-        let answer: PathAnswer = Self::read("resolve", &self.daemon.call(&call, self.timeout()).await?)?;
-        let resolved: IpfsPath = answer.path.parse().map_err(|e| ConnectorError::Unavailable(format!("{e}")))?;
-        let text = || ConnectorError::Unavailable(format!("{path} resolves to {resolved}, which is mutable"));
-        resolved.root().ok_or_else(text)
+        self.resolve_path(path).await
+    }
+
+    async fn resolve_name(&self, path: &str) -> Result<(Cid, Vec<Edition>), ConnectorError> {
+        self.resolve_by_records(path).await
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

@@ -5,6 +5,7 @@ use cluster_component::component::IpfsConnector;
 use cluster_component::rpc::Rpc;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
 use cluster_testkit::{ManualClock, RealKubo};
+use cluster_types::follow::Edition;
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus, PeerId, Pin, PinOptions};
 use dag::cover::Cover;
 use futures::StreamExt;
@@ -136,4 +137,39 @@ async fn storing_blocks_again_replaces_damaged_and_lost_ones() {
     for block in blocks {
         assert_eq!(std::fs::read(kubo.file_of(&block.cid.to_string())).expect("a file"), block.data);
     }
+}
+
+#[tokio::test]
+async fn a_name_resolves_with_the_sequence_numbers_of_all_records_on_its_way() {
+    let Some(kubo) = RealKubo::start("dhtserver") else { return };
+    let file = kubo.add(&[], b"a page");
+    kubo.run(&["files", "mkdir", "/site"]);
+    kubo.run(&["files", "cp", &format!("/ipfs/{file}"), "/site/a page"]);
+    let root = kubo.ask(&["files", "stat", "--hash", "/"]);
+    let publish = |key: &str, sequence: u64, path: String| {
+        let name = kubo.ask(&["key", "gen", key]).trim().to_owned();
+        let number = sequence.to_string();
+        kubo.run(&["name", "publish", "--allow-offline", "--key", key, "--sequence", &number, &path]);
+        Edition { key: cluster_types::peer_id::parse(&name).expect("a name"), sequence }
+    };
+    let inner = publish("inner", 7, format!("/ipfs/{}", root.trim()));
+    let outer = publish("outer", 3, format!("/ipns/{}/site", inner.key));
+
+    let resolved = connector_to(&kubo).resolve_name(&format!("/ipns/{}/a page", outer.key)).await;
+
+    assert_eq!(resolved, Ok((file, vec![outer, inner])));
+}
+
+#[tokio::test]
+async fn a_record_that_the_kubo_does_not_show_counts_as_the_first_one() {
+    let mut offline = std::process::Command::new("sh");
+    offline.args(["-c", r#"exec "$@" --offline"#, "sh"]);
+    let Some(kubo) = RealKubo::start_by(Some(&offline), "dhtserver", &[]) else { return };
+    let file = kubo.add(&[], b"a page");
+    kubo.run(&["name", "publish", "--allow-offline", "--sequence", "4", &format!("/ipfs/{file}")]);
+    let key: PeerId = kubo.ask(&["id", "-f", "<id>"]).trim().parse().expect("an ID");
+
+    let resolved = connector_to(&kubo).resolve_name(&format!("/ipns/{key}")).await;
+
+    assert_eq!(resolved, Ok((file, vec![Edition { key, sequence: 0 }])));
 }

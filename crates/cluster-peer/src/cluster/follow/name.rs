@@ -51,8 +51,8 @@ impl Name {
     pub(super) fn note_editions(&self, found: &[Edition]) -> Result<Vec<Edit>, ClusterError> {
         self.following.note_editions(found).map_err(|Edition { key, sequence }| {
             ClusterError::Invalid(format!(
-                "the IPNS record of {key} is older than one that was seen before: publish it again with `--sequence {}`. To \
-                 accept it, unpin the name, and follow it again",
+                "the IPNS record of {key} is older than one that was seen before, or the IPFS daemon does not show it: publish \
+                 it again with `--sequence {}`. To accept it, unpin the name, and follow it again",
                 sequence.saturating_add(1)
             ))
         })
