@@ -54,9 +54,10 @@ impl FollowedNames {
         Ok(())
     }
 
-    /// A name that this peer cannot follow, with the reason.
-    pub(crate) fn failing(&self) -> Option<(String, String)> {
-        lock_blocking(&self.names).iter().find_map(|(path, name)| Some((path.clone(), name.error.clone()?)))
+    /// The names that this peer cannot follow, with the reasons.
+    pub(crate) fn failing(&self) -> Vec<(String, String)> {
+        let names = lock_blocking(&self.names);
+        names.iter().filter_map(|(path, name)| Some((path.clone(), name.error.clone()?))).collect()
     }
 
     /// Remembers the names of which a pin is a version.

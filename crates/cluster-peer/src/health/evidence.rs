@@ -25,6 +25,9 @@ const NEARLY_FULL: u128 = 90;
 const PROBLEMS_MAX: usize = 64;
 const PROBLEM_CHARS_MAX: usize = 1_000;
 
+/// How many names that cannot be followed are reported with their errors. Without DNS, that is true of all domains.
+const NAMES_SHOWN: usize = 10;
+
 /// For how long a peer can lack changes that it has heard of. Normally they take less than a second.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 
@@ -56,8 +59,12 @@ impl Health {
             let text = format!("this peer has lacked changes of the pinset for {} s: {advice}", behind.as_secs());
             add(ProblemKind::PinsetBehind, text);
         }
-        if let Some((path, error)) = self.followed.failing() {
+        let failing = self.followed.failing();
+        for (path, error) in failing.iter().take(NAMES_SHOWN) {
             add(ProblemKind::NameFails, format!("cannot follow {path}, so its pins can be out of date: {error}"));
+        }
+        if let further @ 1.. = failing.len().saturating_sub(NAMES_SHOWN) {
+            add(ProblemKind::NameFails, format!("cannot follow {further} more names: the log of this peer lists them"));
         }
         self.settings.refusal().into_iter().for_each(|text| add(ProblemKind::SettingIgnored, text));
         for (worker, error) in workers.failing(self.clock.now().mono) {

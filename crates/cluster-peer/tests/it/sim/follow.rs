@@ -175,6 +175,23 @@ fn a_name_that_cannot_be_resolved_keeps_its_pin_and_is_reported() {
 }
 
 #[test]
+fn health_names_ten_names_that_cannot_be_resolved_and_counts_the_others() {
+    let cluster = following();
+    for path in (0..12).map(|number| format!("/ipns/{number}.test")) {
+        let mut options = PinOptions::default();
+        Followed { keep: 1, ..Followed::default() }.set(&mut options, &path);
+        cluster.peers[0].daemon.world().paths.insert(path.clone(), cid(2));
+        cluster.ask(0, |c| async move { c.pin_path(&path, options).await }).expect("pinned");
+    }
+    cluster.peers[0].daemon.world().paths.clear();
+    cluster.run(180);
+
+    let problems = cluster.ask(0, |c| c.health()).expect("a report").problems;
+    let count = |text: &str| problems.iter().filter(|problem| problem.contains(text)).count();
+    assert_eq!((count("cannot follow /ipns/"), count("cannot follow 3 more names")), (10, 1), "{problems:?}");
+}
+
+#[test]
 fn a_peer_that_has_missed_the_start_of_a_name_does_not_unpin_its_content() {
     let cluster = Cluster::of(3, &setup(2, 2));
     cluster.pin(0, 1);
