@@ -19,6 +19,9 @@ use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinType, Purpose, Requests
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const TENANT_AT_SHARDS: &str = "the CID is pinned in shards, or is a shard, which a tenant cannot request: ask an administrator \
+                                to keep it. If you have a request for it, change that with `pin set`";
+
 pub(super) fn invalid(refusal: Refusal) -> ClusterError {
     match refusal {
         Refusal::PinnedRecursively => ClusterError::PinnedRecursively(refusal.to_string()),
@@ -177,6 +180,10 @@ impl MainCluster {
         self.parts.connector.check_allowed(&pin.cid)?;
         // An update must not land on sharded content.
         let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
+        // The advice of the reference, to unpin it, would not help a tenant, and end their request.
+        if is_sharded && pin.kind == PinType::Data && self.is_tenant(owner)? {
+            return Err(ClusterError::Invalid(TENANT_AT_SHARDS.into()));
+        }
         if let Some(from) = pin.options.pin_update.filter(|_| !is_sharded) {
             match Box::pin(self.to_copy(owner, from)).await {
                 Ok(source) => return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid),
@@ -188,11 +195,15 @@ impl MainCluster {
         pinset::prepare(pin, existing, self.policy.get().default_factors(), now).map_err(invalid)
     }
 
+    fn is_tenant(&self, owner: &Owner) -> Result<bool, ClusterError> {
+        Ok(owner.is_user() && blocking(|| self.ledger.rights(owner))?.is_some_and(|rights| rights.tenant))
+    }
+
     /// What an update by this owner copies. A tenant can copy only their own request.
     async fn to_copy(&self, owner: &Owner, from: Cid) -> Result<Pin, ClusterError> {
         self.pinned(&from).await?;
         let mut requests = self.raising(self.stored_requests(from).await?)?.result;
-        if owner.is_user() && blocking(|| self.ledger.rights(owner))?.is_some_and(|rights| rights.tenant) {
+        if self.is_tenant(owner)? {
             requests = only_of(owner, &requests);
         }
         let caller = Caller::current().unwrap_or_default();

@@ -162,3 +162,15 @@ fn proc_an_import_at_a_peer_without_a_leader_does_not_confirm_the_pins_that_it_s
     assert!(alone.code == 1 && alone.stderr.contains("still has its existing pins"), "{alone:?}");
     assert!(!alone.stderr.contains("earlier version"), "{alone:?}");
 }
+
+#[test]
+fn proc_a_tenant_is_not_advised_to_unpin_sharded_content() {
+    let [member] = cluster("crdt");
+    let [ada, ann, _] = member.add_team();
+    member.upload(&ada, "shard=true&shard-size=600000", &crate::tree::bytes(1, 1_000_000));
+    let root = super::text(&member.ask(&ada, "GET /allocations?filter=meta-pin").one()["cid"]);
+
+    let refusal = member.ask(&ann, &format!("POST /pins/{root}")).text();
+
+    assert!(refusal.contains("a tenant cannot request") && !refusal.contains("pin rm"), "{refusal}");
+}
