@@ -212,7 +212,8 @@ fn lock_marker(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result
             None if !disk.is_dir() => return Err(Unusable("the folder does not exist".into())),
             None => {}
         }
-        file::replace(&path, id, PRIVATE).map_err(|error| failed(&path, error))?;
+        let advice = if has_blocks { " (if it is read-only, copy it to another disk, and list that)" } else { "" };
+        file::replace(&path, id, PRIVATE).map_err(|error| Unusable(failed(&path, error).0 + advice))?;
     }
     let lock = lock()?;
     let made = DirBuilder::new().recursive(true).mode(0o700).create(&segments);
@@ -299,12 +300,17 @@ impl Node {
     /// What the operator must know about the disks. This can wait for them.
     pub(crate) fn disk_warnings(&self) -> Vec<String> {
         let failure = self.own.emptying_failure.lock().as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+        let has_files = |disk: &String| self.store.disks_with_left_files().map_or(true, |disks| disks.contains(disk));
         let text = |(disk, state)| match state {
             DiskState::Lost(reason) => format!(
                 "the disk {disk} cannot be used ({reason}), so its blocks count as missing here: mount it. If it is \
                  broken, replace it and run `touch {disk}/{MARKER}`, or remove it from the configuration"
             ),
             DiskState::Unwritable(reason) => format!("the disk {disk} gets no new blocks ({reason}): check it"),
+            DiskState::Emptying(0) if has_files(&disk) => format!(
+                "the disk {disk} is empty, except for files that are read-only or have bad sectors: when \
+                 `ipfs-cluster-ctl verify --all` has passed, remove it from ipfs_connector.embedded.disks"
+            ),
             DiskState::Emptying(0) => format!("the disk {disk} is empty: remove it from ipfs_connector.embedded.disks"),
             DiskState::Emptying(bytes) => {
                 format!("the disk {disk} is being emptied: {} MB are left{failure}", bytes.div_ceil(1_000_000))

@@ -5,7 +5,7 @@
 
 use parking_lot::Mutex;
 use std::fs::{File, Metadata, OpenOptions};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -217,6 +217,8 @@ impl DiskFile {
     /// Reads up to this many bytes. There are none at the end of the file.
     pub(super) fn read_some(&self, offset: u64, most: usize) -> io::Result<Vec<u8>> {
         self.quick(move |file| {
+            #[cfg(test)]
+            super::bad_sectors::check(file, offset..offset + most as u64)?;
             let mut bytes = vec![0; most];
             let read = file.read_at(&mut bytes, offset)?;
             bytes.truncate(read);
@@ -230,10 +232,6 @@ impl DiskFile {
         Ok(identity(self.calls.metadata(path)?) == identity(self.quick(File::metadata)?))
     }
 
-    pub(super) fn reader(self) -> Reader {
-        Reader { file: self, offset: 0 }
-    }
-
     fn shared(&self) -> Arc<File> {
         self.file.clone().expect("only the drop takes it")
     }
@@ -242,21 +240,6 @@ impl DiskFile {
 impl Drop for DiskFile {
     fn drop(&mut self) {
         self.file.take().into_iter().for_each(|file| self.calls.close(file));
-    }
-}
-
-/// Reads a file from its beginning.
-pub(super) struct Reader {
-    file: DiskFile,
-    offset: u64,
-}
-
-impl Read for Reader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let bytes = self.file.read_some(self.offset, buffer.len())?;
-        buffer[..bytes.len()].copy_from_slice(&bytes);
-        self.offset += bytes.len() as u64;
-        Ok(bytes.len())
     }
 }
 

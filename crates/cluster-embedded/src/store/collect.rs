@@ -1,28 +1,18 @@
 //! Garbage collection. Blocks that cannot be reached from any root are removed from the index. Then segments with much
 //! garbage are written again without it, so that the file system gets the space back.
 
-use super::calls::Calls;
+use super::compaction::Live;
 use super::disks::Disk;
 use super::error::BlockError;
 use super::lease::short;
-use super::log::{Entry, sync_folder};
-use super::segment::{Key, Location, MAGIC, Record, Scan, record_len};
+use super::segment::{Key, Location, MAGIC, record_len};
 use super::{Blockstore, Present, is_leaf, lock};
 use cid::Cid;
 use dag::links::Walk;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::io;
-use std::path::Path;
-use std::sync::atomic::Ordering;
 
 /// A segment is rewritten if more than this part of it (one twentieth) is garbage.
 const GARBAGE_PART: u64 = 20;
-
-/// How many bytes are copied at a time.
-const COPY_BYTES: usize = 4 << 20;
-
-/// The bytes that must stay free on the device while segments are copied.
-const ROOM_SPARE: u64 = 1 << 20;
 
 /// What a collection keeps. The number limits how many levels of links below the root are kept; `None` means all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +95,7 @@ impl Blockstore {
         &self,
         cids: &[Cid],
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
-    ) -> Result<(Vec<Cid>, HashSet<u128>), BlockError> {
+    ) -> Result<(Vec<Cid>, Live), BlockError> {
         let _lease = self.lease_all();
         let sweep = |live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>| {
             let keys: BTreeMap<Vec<u8>, Key> = cids.iter().map(|cid| (cid.hash().to_bytes(), *cid.hash())).collect();
@@ -135,7 +125,7 @@ impl Blockstore {
             |number, _| with_garbage.contains(&number).then(|| live_bytes.get(&number).copied().unwrap_or(0));
         let compacted = self.compact(if_any_garbage, &live, &mut failures);
         self.advance_generations();
-        let left = self.disk_with_left_files()?.map(|disk| {
+        let left = self.disks_with_left_files()?.pop().map(|disk| {
             format!(
                 "{disk} was emptied, but its files could not be removed (wipe it, and remove it from the configuration)"
             )
@@ -189,7 +179,7 @@ impl Blockstore {
         &self,
         roots: &mut impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
         sweep: impl FnOnce(&HashSet<u128>, &mut Vec<(Key, Location)>) -> Result<T, BlockError>,
-    ) -> Result<(Collected, HashSet<u128>, T), BlockError> {
+    ) -> Result<(Collected, Live, T), BlockError> {
         self.check_no_disk_is_lost()?;
         self.sync()?;
         let (live, incomplete, damaged) = Default::default();
@@ -201,7 +191,7 @@ impl Blockstore {
         kept.must_be_complete()?;
         brought.into_iter().try_for_each(|root| kept.add(Root::Spared(root, None)))?;
         self.check_no_disk_is_lost()?;
-        let result = sweep(&kept.live, &mut kept.swept)?;
+        let result = sweep(&kept.live.blocks, &mut kept.swept)?;
         // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
         let followed = roots(&mut |root| kept.add(root.as_far_as_stored()));
         if let Err(error) = followed.and_then(|()| self.check_no_disk_is_lost()) {
@@ -209,7 +199,7 @@ impl Blockstore {
             return Err(error);
         }
         let Kept { live, swept, damaged, .. } = kept;
-        let removed = swept.into_iter().filter(|(key, _)| !live.contains(&short(key)));
+        let removed = swept.into_iter().filter(|(key, _)| !live.blocks.contains(&short(key)));
         let removed = removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect();
         Ok((Collected { removed, damaged: damaged.into_iter().collect(), ..Collected::default() }, live, result))
     }
@@ -270,168 +260,6 @@ impl Blockstore {
         self.report_arrival([&row.0]);
         Ok(())
     }
-
-    /// Rewrites the segments for whose number and size `to_copy` returns bytes. It begins with those that have the least to copy, because the
-    /// space that they free is needed for the next ones.
-    fn compact(
-        &self,
-        to_copy: impl Fn(u32, u64) -> Option<u64>,
-        live: &HashSet<u128>,
-        failures: &mut Vec<String>,
-    ) -> Result<(), BlockError> {
-        let mut worth: Vec<(u64, u32)> = {
-            let mut log = lock(&self.log);
-            let worth = Vec::from_iter(
-                log.sizes().iter().filter_map(|(number, size)| Some((to_copy(*number, *size)?, *number))),
-            );
-            let last = log.sizes().last_key_value().map(|(number, _)| *number);
-            // The last segment may also have blocks that were stored after the count. New blocks must go to another
-            // segment from now on.
-            if worth.iter().any(|(_, number)| Some(*number) == last) {
-                log.seal();
-            }
-            worth
-        };
-        worth.sort_unstable();
-        // The removal of rows must be durable before the blocks are removed.
-        self.sync()?;
-        self.index.sync()?;
-        for (kept, number) in worth {
-            // An incomplete copy would take space without freeing any.
-            let needed = kept + ROOM_SPARE;
-            if kept > 0 && self.free_for_copies(needed)? < needed {
-                let text =
-                    format!("the device is too full to rewrite a segment: {needed} bytes of free space are needed");
-                return Err(BlockError::Full(text));
-            }
-            // An unreadable segment must not prevent reclaiming the space of the others.
-            failures.extend(self.rewrite(number, live).unwrap_or_else(|error| Some(error.to_string())));
-        }
-        Ok(())
-    }
-
-    /// The free bytes on the device that copies of this size would go to.
-    fn free_for_copies(&self, bytes: u64) -> Result<u64, BlockError> {
-        let log = lock(&self.log);
-        self.disks.all[self.disks.for_copies(log.held(), log.disk(), bytes)?].room.on_device()
-    }
-
-    /// Copies the blocks of a segment that are still needed, and removes the segment. If some of these blocks are
-    /// damaged, they count as missing from now on, and a text that says so is returned.
-    fn rewrite(&self, number: u32, live: &HashSet<u128>) -> Result<Option<String>, BlockError> {
-        let _does_not_move = lock(&self.moving);
-        let path = self.disks.path(number);
-        let refused = |e| BlockError::io(&path, &e);
-        // Another caller's sync may include the copies, and fail. Then the index refers to this segment again, and the
-        // lease reports the failure.
-        let lease = self.lease();
-        let mut scan = self.disks.with_file(number, Scan::open).map_err(refused)?;
-        let mut copy = Copy::default();
-        while let Some(record) = scan.next_good().map_err(refused)? {
-            let offset = scan.offset() - record.bytes.len() as u64;
-            if self.is_needed(&record, number, offset, live)? {
-                copy.take(self, record)?;
-            }
-        }
-        copy.write(self)?;
-        // Only the index knows which blocks were in a damaged part.
-        let length =
-            self.disks.with_file(number, Calls::metadata).map_err(refused)?.len().max(self.index.length(number)?);
-        let damage_at = scan.skipped.unwrap_or(scan.offset());
-        let damaged = if length > damage_at { self.rescue(number, damage_at, &mut copy)? } else { 0 };
-        if copy.copied {
-            self.commit(&lease)?;
-            self.index.sync()?;
-        }
-        self.remove_segment(number, &path)?;
-        let text = "blocks that are still needed are damaged and now count as missing: check the disk";
-        Ok((damaged > 0).then(|| format!("{}: {damaged} {text}", path.display())))
-    }
-
-    /// Whether a record is the one that the index names, or can replace that one because it is damaged. A failed write
-    /// of the index leaves such a second record. One of a missing block that must stay is needed too: somebody can have
-    /// replaced the file by another one of its length.
-    fn is_needed(&self, record: &Record, number: u32, offset: u64, live: &HashSet<u128>) -> Result<bool, BlockError> {
-        let Some(row) = self.row(&record.key)? else {
-            return Ok(live.contains(&short(&record.key)) && record.matches_hash());
-        };
-        if (row.segment, u64::from(row.offset)) == (number, offset) {
-            return Ok(!row.is_damaged() || record.matches_hash());
-        }
-        let replaces = self.checker().get(&Cid::new_v1(dag::RAW, record.key))?.is_none() && record.matches_hash();
-        self.has_recovered.fetch_or(replaces, Ordering::Relaxed);
-        Ok(replaces)
-    }
-
-    /// Whether a rewrite has found a good record of a damaged block since the last call.
-    pub(crate) fn take_recovered(&self) -> bool {
-        self.has_recovered.swap(false, Ordering::Relaxed)
-    }
-
-    /// Copies the blocks from this offset on that the index knows. Returns how many of them cannot be read.
-    fn rescue(&self, number: u32, offset: u64, copy: &mut Copy) -> Result<u64, BlockError> {
-        // After this, the rows of blocks that were copied before refer to the copies.
-        self.sync()?;
-        let (path, mut checker, mut damaged) = (self.disks.path(number), self.checker(), 0);
-        for (key, location) in self.index.behind(number, offset)? {
-            match checker.read(&key, location) {
-                Ok(Some(record)) => copy.take(self, record)?,
-                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                    return Err(BlockError::io(&path, &error));
-                }
-                Ok(None) | Err(_) => {
-                    damaged += 1;
-                    self.set_damaged(&key, location, true)?;
-                }
-            }
-        }
-        copy.write(self)?;
-        tracing::error!(segment = %path.display(), offset, damaged, "a segment of blocks is damaged: check the disk");
-        Ok(damaged)
-    }
-
-    pub(super) fn remove_segment(&self, number: u32, path: &Path) -> Result<(), BlockError> {
-        let _not_lost = lock(&self.suspects);
-        let disk = self.disks.of(number);
-        self.index.forget_length(number)?;
-        self.disks.with_file(number, Calls::remove).map_err(|e| BlockError::io(path, &e))?;
-        self.files.close(number);
-        lock(&self.log).forget(number);
-        sync_folder(disk)
-    }
-}
-
-/// Blocks that are being copied from a segment, some at a time.
-#[derive(Default)]
-struct Copy {
-    batch: Vec<Record>,
-    bytes: usize,
-    /// Whether any block was copied.
-    copied: bool,
-}
-
-impl Copy {
-    fn take(&mut self, store: &Blockstore, record: Record) -> Result<(), BlockError> {
-        self.bytes += record.data_len();
-        self.batch.push(record);
-        if self.bytes >= COPY_BYTES { self.write(store) } else { Ok(()) }
-    }
-
-    fn write(&mut self, store: &Blockstore) -> Result<(), BlockError> {
-        if self.batch.is_empty() {
-            return Ok(());
-        }
-        let entries: Vec<Entry<'_>> = self.batch.iter().map(Record::entry).collect();
-        // The copies cannot be taken for new blocks before their end is recorded.
-        let (mut log, mut copied_to) = (lock(&store.log), lock(&store.copied_to));
-        store.append(&mut log, &entries, 0)?;
-        *copied_to = log.end();
-        drop((entries, copied_to, log));
-        self.batch.clear();
-        self.bytes = 0;
-        self.copied = true;
-        Ok(())
-    }
 }
 
 impl Root {
@@ -444,10 +272,10 @@ impl Root {
     }
 }
 
-/// The blocks that must be kept, by their short names.
+/// Finds the blocks that must be kept.
 struct Kept<'a> {
     store: &'a Blockstore,
-    live: HashSet<u128>,
+    live: Live,
     /// The blocks that were swept, in the order of their keys in the index.
     swept: Vec<(Key, Location)>,
     /// The roots below which not all blocks are known, each with a block that is missing.
@@ -463,7 +291,7 @@ impl Kept<'_> {
         match root {
             Root::Single(cid) => {
                 // What was kept before was not swept.
-                if self.live.insert(short(cid.hash())) && !self.swept.is_empty() {
+                if self.live.blocks.insert(short(cid.hash())) && !self.swept.is_empty() {
                     self.present(&cid)?;
                 }
             }
@@ -472,7 +300,7 @@ impl Kept<'_> {
                 if self.present(&cid)?.is_some() || self.store.row(cid.hash())?.is_some() {
                     self.follow(root, cid, depth)?;
                 } else {
-                    self.live.insert(short(cid.hash()));
+                    self.live.blocks.insert(short(cid.hash()));
                 }
             }
         }
@@ -530,6 +358,7 @@ impl Kept<'_> {
     fn note_missing(&mut self, below: Root, cid: Cid) -> Result<(), BlockError> {
         let (Root::Pinned(root, depth) | Root::Wanted(root, depth)) = below else { return Ok(()) };
         let (row, is_pinned) = (self.store.row(cid.hash())?, matches!(below, Root::Pinned(..)));
+        self.live.lacks_row |= row.is_none();
         // The links of the blocks of a shard do not belong to it.
         let is_deepest = depth == Some(1) && cid != root;
         if is_deepest || cid.codec() == dag::RAW || row.is_some_and(|row| is_leaf(&cid, row)) {
@@ -542,7 +371,7 @@ impl Kept<'_> {
 
     fn walk(&mut self, walk: &mut Walk, root: Root) -> Result<(), BlockError> {
         while let Some(cid) = walk.next() {
-            self.live.insert(short(cid.hash()));
+            self.live.blocks.insert(short(cid.hash()));
             let data = match self.present(&cid)? {
                 Some(present) if cid.codec() == dag::RAW || present.leaf => continue,
                 _ => self.store.get(&cid)?,

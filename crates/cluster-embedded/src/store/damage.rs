@@ -211,7 +211,13 @@ impl Blockstore {
         self.note_short_segments()
     }
 
-    /// The same for a report. Unless something is missing, it writes nothing.
+    /// Reads all blocks of a segment, and records which are damaged.
+    pub(super) fn check_segment(&self, number: u32) -> Result<(), BlockError> {
+        lock(&self.suspects).insert(number, 0);
+        self.note_short_segments()
+    }
+
+    /// The same as [`note_losses`](Self::note_losses) for a report. Unless something is missing, it writes nothing.
     pub(crate) fn look_for_losses(&self) -> Result<(), BlockError> {
         self.disks.check();
         self.note_short_segments()

@@ -37,16 +37,17 @@ impl Blockstore {
         states.collect()
     }
 
-    /// The name of a disk on which moved segments have left their files.
-    pub(super) fn disk_with_left_files(&self) -> Result<Option<String>, BlockError> {
+    /// The names of the disks on which moved segments have left their files.
+    pub(crate) fn disks_with_left_files(&self) -> Result<Vec<String>, BlockError> {
+        let mut names = Vec::new();
         for disk in &self.disks.all {
             if let Some(id) = disk.id()
                 && !self.index.left_lengths(&id)?.is_empty()
             {
-                return Ok(Some(disk.name().to_string()));
+                names.push(disk.name().to_string());
             }
         }
-        Ok(None)
+        Ok(names)
     }
 
     /// The segments that must move.
@@ -73,24 +74,31 @@ impl Blockstore {
         if disk.calls.metadata(&to).is_ok() {
             return Err(BlockError::Busy(format!("{} is a second file of a segment: restart the peer", to.display())));
         }
-        let copied = source.calls.open(&from).and_then(|from| write_again(&from, &disk.calls.create(&copy)?));
-        if let Err(error) = copied.and_then(|()| disk.calls.rename(&copy, &to)) {
+        let is_whole = source.calls.open(&from).and_then(|from| write_again(from, &disk.calls.create(&copy)?));
+        let is_whole = is_whole.and_then(|is_whole| disk.calls.rename(&copy, &to).map(|()| is_whole));
+        let is_whole = is_whole.map_err(|error| {
             let _missing = disk.calls.remove(&copy);
-            return Err(BlockError::Io(format!("cannot copy {} to {}: {error}", from.display(), disk.name())));
-        }
+            BlockError::Io(format!("cannot copy {} to {}: {error}", from.display(), disk.name()))
+        })?;
         sync_folder(disk)?;
+        if !is_whole {
+            self.suspect_all()?;
+        }
         lock(&self.log).set_place(number, target);
         self.files.close(number);
-        // A disk that is emptied because it fails may be read-only by now.
-        if let Err(error) =
+        let removed = if is_whole {
+            // A disk that is emptied because it fails may be read-only by now.
             source.calls.remove(&from).map_err(|e| BlockError::io(&from, &e)).and_then(|()| sync_folder(source))
-        {
-            tracing::warn!(%error, "a segment was copied to another disk, but cannot be removed from this one");
+        } else {
+            Err(BlockError::Io(format!("{} has bad sectors", from.display())))
+        };
+        if let Err(error) = removed {
+            tracing::warn!(%error, "a segment was copied to another disk, but its file stays on this one");
             if let Some((id, file)) = source.id().zip(source.calls.metadata(&from).ok()) {
                 self.index.set_left(&id, number, Some(file.len()))?;
             }
         }
-        Ok(())
+        if is_whole { Ok(()) } else { self.check_segment(number) }
     }
 }
 

@@ -62,8 +62,11 @@ impl Files {
     pub(super) fn read(&self, segment: u32, part: Range<u64>) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (part.end - part.start) as usize];
         let as_loss = |error| if is_loss(&error) { error } else { Errno::IO.into() };
-        self.get(segment)?
-            .quick(move |file| file.read_exact_at(&mut bytes, part.start).map(|()| bytes).map_err(as_loss))
+        self.get(segment)?.quick(move |file| {
+            #[cfg(test)]
+            super::bad_sectors::check(file, part.clone())?;
+            file.read_exact_at(&mut bytes, part.start).map(|()| bytes).map_err(as_loss)
+        })
     }
 
     /// A warning about a segment that still cannot be opened. Its blocks are not damaged, so no status shows that.

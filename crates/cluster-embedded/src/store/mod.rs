@@ -5,8 +5,11 @@
 //! A block is synced before its row is written to the index, so that a row never refers to a missing block. At the
 //! start, the last segments are read and missing rows are added. Therefore the index need not be synced.
 
+#[cfg(test)]
+mod bad_sectors;
 mod calls;
 mod collect;
+mod compaction;
 mod damage;
 mod disks;
 mod emptying;
@@ -18,6 +21,7 @@ mod index;
 mod lease;
 mod log;
 mod open;
+mod reader;
 mod records;
 mod returning;
 mod room;

@@ -9,6 +9,7 @@ use super::group::Group;
 use super::index::Index;
 use super::lease::Leases;
 use super::log::{Log, sync_folder};
+use super::reader::Reader;
 use super::room::Limits;
 use super::segment::{Location, MAGIC, Scan, number_of, path};
 use super::{Blockstore, emptying, generation, lock};
@@ -17,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
+use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -248,7 +250,7 @@ fn recover(
             }
             Err(error) => return Err(refused(error)),
         };
-        if !scan.has_magic {
+        if !scan.has_magic && !scan.has_gaps() {
             // After a power failure, the beginning of a new file can be empty.
             tracing::warn!(segment = %path.display(), "the beginning of a segment was damaged");
             unless_read_only(change(disk, &path, |file| file.write_all_at(&MAGIC, 0))).map_err(refused)?;
@@ -286,7 +288,7 @@ fn recover(
             if Some(number) != last {
                 tracing::warn!(segment = %path.display(), kept, rest, "the end of a segment is incomplete");
                 damaged.entry(number).or_insert(kept);
-            } else if index.behind(number, kept)?.is_empty() {
+            } else if !scan.has_gaps() && index.behind(number, kept)?.is_empty() {
                 tracing::warn!(segment = %path.display(), kept, cut = rest, "truncating an incomplete segment");
                 if unless_read_only(change(disk, &path, move |file| file.set_len(kept))).map_err(refused)? {
                     sizes.insert(number, kept);
@@ -294,7 +296,7 @@ fn recover(
                     damaged.entry(number).or_insert(kept);
                 }
             } else {
-                // The index has rows for what lies behind this place, so it was synced once. This is not an incomplete
+                // What lies behind this place is unreadable, or has rows, so it was synced once. This is not an incomplete
                 // write, but damage.
                 tracing::error!(segment = %path.display(), at = kept, "a segment of blocks is damaged: check the disk");
                 damaged.entry(number).or_insert(kept);
@@ -308,20 +310,25 @@ fn recover(
 }
 
 /// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them:
-/// if one has failed before, Linux has marked their pages as clean. Without space for a copy, the segment is
-/// overwritten with its own bytes.
+/// if one has failed before, Linux has marked their pages as clean. Without space for a copy, or if it has bad
+/// sectors, the segment is overwritten with its own bytes.
 fn renew(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
     let calls = &disk.calls;
     let copy = disk.segments.join(COPY);
-    let copied = calls.create(&copy).and_then(|to| write_again(&calls.open(segment)?, &to));
-    let copied = copied.and_then(|()| calls.rename(&copy, segment));
-    let Err(error) = copied else { return sync_folder(disk) };
+    let is_whole = calls.create(&copy).and_then(|to| write_again(calls.open(segment)?, &to));
+    let is_replaced = match is_whole {
+        Ok(true) => calls.rename(&copy, segment).map(|()| true),
+        other => other,
+    };
+    if matches!(is_replaced, Ok(true)) {
+        return sync_folder(disk);
+    }
     let _missing = calls.remove(&copy);
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::ReadOnlyFilesystem => {
-            overwrite(disk, segment)
+    match is_replaced {
+        Err(error) if !matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem) => {
+            Err(BlockError::io(segment, &error))
         }
-        _ => Err(BlockError::io(segment, &error)),
+        _ => overwrite(disk, segment),
     }
 }
 
@@ -329,30 +336,23 @@ fn renew(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
 /// that only what is durable is read from now on.
 pub(super) fn overwrite(disk: &Disk, segment: &Path) -> Result<(), BlockError> {
     let failed = |error| BlockError::io(segment, &error);
-    let from = disk.calls.open(segment).map_err(failed)?;
-    let written = disk.calls.open_with(OpenOptions::new().write(true), segment).and_then(|to| write_again(&from, &to));
-    if unless_read_only(written).map_err(failed)? {
+    let from = || disk.calls.open(segment);
+    let written =
+        disk.calls.open_with(OpenOptions::new().write(true), segment).and_then(|to| write_again(from()?, &to));
+    if unless_read_only(written.map(drop)).map_err(failed)? {
         return sync_folder(disk);
     }
     let forget = |file: &File| {
         drop_cached(file, 0, 0);
         Ok(())
     };
-    from.quick(forget).map_err(failed)
+    from().and_then(|file| file.quick(forget)).map_err(failed)
 }
 
-/// Not `io::copy`: with that, a file system can share the extents instead of writing them.
-pub(super) fn write_again(from: &DiskFile, to: &DiskFile) -> io::Result<()> {
-    let mut at = 0;
-    loop {
-        let bytes = from.read_some(at, 1 << 20)?;
-        let length = bytes.len() as u64;
-        if length == 0 {
-            return to.slow(File::sync_data);
-        }
-        to.quick(move |file| file.write_all_at(&bytes, at))?;
-        at += length;
-    }
+/// Copies a segment durably. Returns whether it has no bad sectors, for which the copy has zeros.
+pub(super) fn write_again(from: DiskFile, to: &DiskFile) -> io::Result<bool> {
+    let mut reader = Reader::new(from);
+    reader.write_to(to).map(|()| !reader.has_gaps())
 }
 
 /// Changes a segment durably.

@@ -10,8 +10,9 @@
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 
-use super::calls::{Calls, Reader};
+use super::calls::Calls;
 use super::log::Entry;
+use super::reader::{PART, Reader};
 use bytes::{Buf, BytesMut};
 use cid::multihash::Multihash;
 use std::io::{self, BufRead, BufReader};
@@ -158,7 +159,12 @@ pub(super) struct Scan<R = BufReader<Reader>> {
 impl Scan {
     /// Starts at the first record. Returns an error if the file is a segment of another version.
     pub(super) fn open(calls: &Calls, path: &Path) -> io::Result<Self> {
-        Self::new(BufReader::with_capacity(1 << 20, calls.open(path)?.reader()))
+        Self::new(BufReader::with_capacity(PART, Reader::new(calls.open(path)?)))
+    }
+
+    /// Whether it has met a bad sector, which it takes for damage.
+    pub(super) fn has_gaps(&self) -> bool {
+        self.file.get_ref().has_gaps()
     }
 }
 
