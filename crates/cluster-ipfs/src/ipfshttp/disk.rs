@@ -10,14 +10,17 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How many pins of each type are listed for a sample.
 const LISTED_MAX: usize = 100;
 
-/// How many roots are kept, and how many new ones. Some are soon unpinned, or were stored long before.
+/// How many roots are kept, and how many new ones are read. Some were stored long before.
 const ROOTS_MAX: usize = 8;
+
+/// How many new roots are remembered. The earlier ones take the places of those that are unpinned.
+const NEW_MAX: usize = 1_024;
 
 /// How many missing roots are remembered. After so many, the disk is known to be bad, and further ones start no check.
 const REPORTED_MAX: usize = 1_024;
@@ -74,7 +77,7 @@ pub(super) enum Disk {
 #[derive(Default)]
 struct Roots {
     found: Vec<Root>,
-    new: Vec<Root>,
+    new: VecDeque<Root>,
     /// Those that were found while others were missing. They show a further loss.
     spared: Vec<Root>,
 }
@@ -83,8 +86,10 @@ impl Probe {
     pub(super) fn note_pinned(&self, pin: &Pin) {
         if pin.max_depth <= 0 && shows_disk(&pin.cid) {
             let mut roots = self.roots.lock();
-            roots.new.push(Root { cid: pin.cid, listed: pin.cid.to_string(), is_direct: pin.max_depth == 0 });
-            keep_latest(&mut roots.new);
+            roots.new.push_back(Root { cid: pin.cid, listed: pin.cid.to_string(), is_direct: pin.max_depth == 0 });
+            if roots.new.len() > NEW_MAX {
+                roots.new.pop_front();
+            }
         }
     }
 
@@ -103,9 +108,18 @@ impl Probe {
         roots.spared.retain(|root| root.cid != *cid);
     }
 
+    fn replace_roots(&self, tried: &[Root], found: Vec<Root>) {
+        let mut roots = self.roots.lock();
+        roots.spared.clear();
+        roots.found.retain(|root| !tried.contains(root));
+        roots.found.splice(..0, found);
+    }
+
     fn all(&self) -> Vec<Root> {
         let roots = self.roots.lock();
-        [&roots.spared[..], &roots.found, &roots.new].concat()
+        let new = Vec::from_iter(roots.new.range(roots.new.len().saturating_sub(ROOTS_MAX)..).cloned());
+        let earlier = roots.spared.iter().chain(&roots.found).filter(|root| !new.contains(root));
+        earlier.chain(&new).cloned().collect()
     }
 }
 
@@ -135,7 +149,7 @@ impl IpfsHttp {
         }
         keep_latest(&mut attempt.found);
         if attempt.lacking.is_empty() {
-            self.replace_roots(&tried, attempt.found.clone());
+            self.probe.replace_roots(&tried, attempt.found.clone());
         } else {
             self.probe.roots.lock().spared.clone_from(&attempt.found);
             attempt.reported = std::mem::take(&mut last.reported);
@@ -148,14 +162,6 @@ impl IpfsHttp {
         }
         *last = attempt;
         Ok(last.disk())
-    }
-
-    fn replace_roots(&self, tried: &[Root], found: Vec<Root>) {
-        let mut roots = self.probe.roots.lock();
-        roots.spared.clear();
-        roots.new.retain(|root| !tried.contains(root));
-        roots.found.retain(|root| !tried.contains(root));
-        roots.found.splice(..0, found);
     }
 
     /// A denied one shows nothing.
@@ -211,4 +217,23 @@ fn keep_latest(roots: &mut Vec<Root>) {
 /// Kubo writes the empty directory by itself.
 fn shows_disk(root: &Cid) -> bool {
     !dag::is_inline(root) && !dag::hash::verify(root, b"\x0a\x02\x08\x01")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::PinOptions;
+
+    #[test]
+    fn earlier_roots_take_the_places_of_those_that_are_unpinned() {
+        let probe = Probe::default();
+        let cids = Vec::from_iter((0..40).map(|byte| Cid(dag::hash::Naming::default().cid(dag::RAW, &[byte]))));
+        for cid in &cids {
+            probe.note_pinned(&Pin::new(*cid, PinOptions::default()));
+            probe.replace_roots(&probe.all(), Vec::new());
+        }
+        cids[20..].iter().for_each(|cid| probe.forget(cid));
+
+        assert_eq!(Vec::from_iter(probe.all().iter().map(|root| root.cid)), cids[12..20]);
+    }
 }
