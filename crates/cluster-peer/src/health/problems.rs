@@ -125,7 +125,10 @@ impl Health {
                 "no copy at any present peer: start the peers that have the content, or add it again. Sharded content can \
                      still be stored in an earlier form: try `ipfs-cluster-ctl get` with its root, and add that with --shard"
             }
-            false => "no copy at any present peer: start the peers that have the content, add it again, or unpin it",
+            false => {
+                "no copy at any present peer: start the peers that have the content, or add it again. Before you unpin it, \
+                 try `ipfs-cluster-ctl get`: other peers can have its blocks, also one that drains"
+            }
         };
         let restorable = blocking(|| known::restorable(&*self.state))?.pins;
         let without_copy = below.without_copy + copies.awaited + copies.never_arrived;
