@@ -177,6 +177,7 @@ async fn shards_in(
         None => "no peer has sent it".to_owned(),
     };
     Err(ClusterError::Invalid(format!(
-        "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, or add the content again with --shard)"
+        "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, check that the IPFS \
+         daemons are connected, or add the content again with --shard)"
     )))
 }
