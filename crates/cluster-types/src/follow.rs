@@ -4,7 +4,7 @@
 //! `keep=2 version=7 by=12D3…`. So following is replicated and exported with the pinset, and peers that do not know it
 //! keep it.
 
-use crate::{IpfsPath, PeerId, PinOptions, peer_id};
+use crate::{IpfsPath, PeerId, PinOptions, Timestamp, peer_id};
 
 /// What comes before the path in the key of such an entry.
 pub const KEY_PREFIX: &str = "follow:";
@@ -15,16 +15,30 @@ pub const KEY_PINNED_BEFORE: &str = "follow-keeps-pin";
 /// Begins the word of an entry that has the pin name and the metadata of the name, if the version has others.
 pub const WORD_LABELS: &str = "labels=";
 
+/// Begins each word of an exported entry that has the latest IPNS record of a key.
+pub const WORD_RECORD: &str = "record=";
+
 /// The most versions that are kept.
 pub const KEEP_MAX: u32 = 1_000;
 
 /// Which of the records of an IPNS name a lookup has found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edition {
     /// The name.
     pub key: PeerId,
-    /// A later record has a greater one.
+    /// What it points to.
+    pub value: IpfsPath,
+    /// `None` if the daemon does not show the record.
+    pub rank: Option<Rank>,
+}
+
+/// The order of the records of an IPNS name. A later one has a greater rank.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    /// Its sequence number.
     pub sequence: u64,
+    /// The end of its validity.
+    pub expires: Timestamp,
 }
 
 /// What a pin records about a name that has led to it.
@@ -56,12 +70,14 @@ impl Followed {
         Self::all(options).find(|(other, _)| *other == path).map(|(_, followed)| followed)
     }
 
-    /// Sets the entry for a path, and keeps its [labels](WORD_LABELS). In a request to pin that path, this starts following it.
+    /// Sets the entry for a path, and keeps its [labels](WORD_LABELS) and [records](WORD_RECORD). In a request to pin that path,
+    /// this starts following it.
     pub fn set(self, options: &mut PinOptions, path: &str) {
         let by = self.by.map(|by| format!(" by={by}")).unwrap_or_default();
         let entry = options.metadata.get_or_insert_default().entry(format!("{KEY_PREFIX}{path}")).or_default();
-        let labels = entry.split(' ').find(|word| word.starts_with(WORD_LABELS)).map(|word| format!(" {word}"));
-        *entry = format!("keep={} version={}{by}{}", self.keep, self.version, labels.unwrap_or_default());
+        let kept = entry.split(' ').filter(|word| word.starts_with(WORD_LABELS) || word.starts_with(WORD_RECORD));
+        let kept: String = kept.flat_map(|word| [" ", word]).collect();
+        *entry = format!("keep={} version={}{by}{kept}", self.keep, self.version);
     }
 }
 

@@ -10,7 +10,7 @@
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
-//! follow/HASH/edition/KEY        the highest sequence number that a lookup has found in the IPNS records of this key
+//! follow/HASH/edition/KEY        the latest IPNS record of this key that a lookup has found
 //! follow/HASH/plain              the CID that a client has last pinned by the path, without following it. The byte 1: any
 //! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
@@ -35,11 +35,12 @@
 //! No version is removed for the lack of a record.
 
 use super::digest::short_hash;
+use super::editions::Editions;
 use super::follow::time_after;
 use super::labels;
 use super::terms::Terms;
 use cluster_types::account::Records;
-use cluster_types::follow::{Edition, Followed, KEY_PREFIX};
+use cluster_types::follow::{Followed, KEY_PREFIX};
 use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Cid, Edit, PeerId, Pin, StateEntry, Timestamp};
 use std::cmp::Reverse;
@@ -107,8 +108,9 @@ impl AllNames {
         Self(names)
     }
 
-    /// An export has no records, so a late version gets the terms of its name there. The entry must be read after the records:
-    /// those of a later moment can call a version renewed that the entry has as it was before.
+    /// An export has no records, so a late version gets the terms of its name there, and every version the latest IPNS records.
+    /// The entry must be read after the records: those of a later moment can call a version renewed that the entry has as it
+    /// was before.
     #[must_use]
     pub fn as_exported(&self, mut entry: StateEntry) -> StateEntry {
         if let StateEntry::Requests(requests) = &mut entry {
@@ -117,6 +119,7 @@ impl AllNames {
                     && let Some(name) = self.0.get(&Following::prefix(path))
                 {
                     name.raise_if_late(path, request);
+                    name.editions(path, [&*request]).list(request, path);
                 }
             }
         }
@@ -163,10 +166,10 @@ impl Following {
         self.starts().next().is_none() && ["off", "ended"].iter().all(|name| self.below(name).next().is_none())
     }
 
-    /// Whether the name has no records.
+    /// Whether the name has no records, apart from what lookups have found.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        self.records.is_empty()
+        self.records.len() == self.below(EDITION).count()
     }
 
     /// Whether a client has stopped the name.
@@ -213,21 +216,23 @@ impl Following {
         Vec::from_iter((!self.stands_for(cid)).then(|| Edit::Record(self.key("plain"), Some(cid.to_bytes()))))
     }
 
-    /// The edits by which a lookup has found these records.
-    ///
-    /// # Errors
-    /// With a later record that is known: the publisher can be in an older state.
-    pub fn note_editions(&self, found: &[Edition]) -> Result<Vec<Edit>, Edition> {
-        let mut edits = Vec::new();
-        for edition in found {
-            let key = self.key(&format!("{EDITION}{}", edition.key));
-            match self.records.get(&key).and_then(|record| str::from_utf8(record).ok()?.parse::<u64>().ok()) {
-                Some(sequence) if sequence > edition.sequence => return Err(Edition { sequence, ..*edition }),
-                Some(sequence) if sequence == edition.sequence => {}
-                _ => edits.push(Edit::Record(key, Some(edition.sequence.to_string().into_bytes()))),
-            }
+    /// The latest IPNS records that its lookups have found, also those before an export of these versions.
+    pub fn editions<'a>(&self, path: &str, versions: impl IntoIterator<Item = &'a Pin>) -> Editions {
+        let mut editions = Editions::default();
+        versions.into_iter().for_each(|version| editions.add_listed(version, path));
+        let prefix = self.key(EDITION);
+        for (key, text) in self.below(EDITION) {
+            editions.add_text(&key[prefix.len()..], &String::from_utf8_lossy(text));
         }
-        Ok(edits)
+        editions
+    }
+
+    /// The edits that store them.
+    #[must_use]
+    pub fn set_editions(&self, editions: &Editions) -> Vec<Edit> {
+        let records = editions.texts().map(|(key, text)| (self.key(&format!("{EDITION}{key}")), text.into_bytes()));
+        let changed = records.filter(|(key, text)| self.records.get(key) != Some(text));
+        changed.map(|(key, text)| Edit::Record(key, Some(text))).collect()
     }
 
     /// The edits by which any record is accepted again.

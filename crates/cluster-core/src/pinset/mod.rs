@@ -7,6 +7,7 @@ pub mod arrival;
 pub mod complete;
 pub mod derived;
 pub mod digest;
+pub mod editions;
 pub mod expiry;
 pub mod follow;
 pub mod following;

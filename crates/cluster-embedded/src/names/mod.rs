@@ -17,7 +17,7 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::NameSearch;
 use cluster_component::ports::{Clock, in_time};
 use cluster_transport::{NameError, Names as Dns};
-use cluster_types::follow::Edition;
+use cluster_types::follow::{Edition, Rank};
 use cluster_types::{IpfsPath, PeerId, Timestamp, peer_id};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -210,7 +210,8 @@ impl Node {
     pub(crate) fn edition(&self, name: &str, target: &NameTarget) -> Option<Edition> {
         let key = peer_id::parse(name).ok()?;
         let record = Record::verify(key, target.record.clone()?, Timestamp::ZERO).ok()?;
-        Some(Edition { key, sequence: record.sequence })
+        let rank = Rank { sequence: record.sequence, expires: record.expires };
+        Some(Edition { key, value: record.path, rank: Some(rank) })
     }
 
     async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {

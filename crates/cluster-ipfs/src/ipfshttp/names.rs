@@ -8,8 +8,8 @@ use bytes::Bytes;
 use cluster_component::content::{NameTarget, rooted};
 use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
-use cluster_types::follow::Edition;
-use cluster_types::{Cid, IpfsPath, peer_id};
+use cluster_types::follow::{Edition, Rank};
+use cluster_types::{Cid, IpfsPath, Timestamp, peer_id};
 use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -39,6 +39,7 @@ struct InspectAnswer {
 struct Record {
     value: String,
     sequence: u64,
+    validity: Timestamp,
 }
 
 impl IpfsHttp {
@@ -52,7 +53,6 @@ impl IpfsHttp {
         resolved.root().ok_or_else(text)
     }
 
-    /// A record that the daemon does not show, as when it is offline, counts as the first one of its name.
     pub(super) async fn resolve_by_records(&self, path: &str) -> Result<(Cid, Vec<Edition>), ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
         let editions = &Mutex::new(Vec::new());
@@ -61,13 +61,13 @@ impl IpfsHttp {
             // Also for an IPNS name, because only this request obeys the daemon's denylists.
             let mut path = self.target(&format!("name/resolve?arg={argument}&recursive=false")).await?;
             if let Ok(key) = peer_id::parse(&name) {
-                let mut sequence = 0;
+                let mut rank = None;
                 // The first answer can be from a cache, and so from another record.
                 if let Some(record) = self.record(&argument).await? {
                     path = parse(&record.value)?;
-                    sequence = record.sequence;
+                    rank = Some(Rank { sequence: record.sequence, expires: record.validity });
                 }
-                editions.lock().push(Edition { key, sequence });
+                editions.lock().push(Edition { key, value: path.clone(), rank });
             }
             Ok(NameTarget { path, ttl: Duration::ZERO, record: None })
         };
@@ -81,7 +81,7 @@ impl IpfsHttp {
         parse(&answer.path)
     }
 
-    /// The best record of a name, which the daemon has verified. `None` if it refuses to show one.
+    /// The best record of a name, which the daemon has verified. `None` if it refuses to show one, as when it is offline.
     async fn record(&self, name: &str) -> Result<Option<Record>, ConnectorError> {
         let record = async {
             let found = self.daemon.call(&format!("routing/get?arg={name}"), self.timeout()).await?;

@@ -150,18 +150,20 @@ async fn a_name_resolves_with_the_sequence_numbers_of_all_records_on_its_way() {
         let name = kubo.ask(&["key", "gen", key]).trim().to_owned();
         let number = sequence.to_string();
         kubo.run(&["name", "publish", "--allow-offline", "--key", key, "--sequence", &number, &path]);
-        Edition { key: cluster_types::peer_id::parse(&name).expect("a name"), sequence }
+        (cluster_types::peer_id::parse(&name).expect("a name"), path, Some(sequence))
     };
     let inner = publish("inner", 7, format!("/ipfs/{}", root.trim()));
-    let outer = publish("outer", 3, format!("/ipns/{}/site", inner.key));
+    let outer = publish("outer", 3, format!("/ipns/{}/site", inner.0));
 
-    let resolved = connector_to(&kubo).resolve_name(&format!("/ipns/{}/a page", outer.key)).await;
+    let resolved = connector_to(&kubo).resolve_name(&format!("/ipns/{}/a page", outer.0)).await;
 
-    assert_eq!(resolved, Ok((file, vec![outer, inner])));
+    let (cid, editions) = resolved.expect("resolved");
+    let parts = |found: &Edition| (found.key, found.value.to_string(), found.rank.map(|rank| rank.sequence));
+    assert_eq!((cid, Vec::from_iter(editions.iter().map(parts))), (file, vec![outer, inner]));
 }
 
 #[tokio::test]
-async fn a_record_that_the_kubo_does_not_show_counts_as_the_first_one() {
+async fn a_record_that_the_kubo_does_not_show_has_no_rank() {
     let mut offline = std::process::Command::new("sh");
     offline.args(["-c", r#"exec "$@" --offline"#, "sh"]);
     let Some(kubo) = RealKubo::start_by(Some(&offline), "dhtserver", &[]) else { return };
@@ -171,5 +173,6 @@ async fn a_record_that_the_kubo_does_not_show_counts_as_the_first_one() {
 
     let resolved = connector_to(&kubo).resolve_name(&format!("/ipns/{key}")).await;
 
-    assert_eq!(resolved, Ok((file, vec![Edition { key, sequence: 0 }])));
+    let value = format!("/ipfs/{file}").parse().expect("a path");
+    assert_eq!(resolved, Ok((file, vec![Edition { key, value, rank: None }])));
 }

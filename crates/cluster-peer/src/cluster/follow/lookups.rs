@@ -90,10 +90,9 @@ impl MainCluster {
         if editions.is_empty() {
             return Ok(cid);
         }
-        let name = self.read_name(path)?;
-        // A name without records must not seem to have any.
-        let edits = if name.following.is_unknown() { Vec::new() } else { name.note_editions(&editions)? };
-        self.pin_log.log_records(edits).await.map(|()| cid)
+        let (edits, noted) = self.read_name(path)?.note_editions(&editions);
+        self.pin_log.log_records(edits).await?;
+        noted.map(|()| cid)
     }
 
     /// Pins the answer of a lookup that began when `latest` was the latest version.

@@ -73,7 +73,7 @@ impl MainCluster {
             name.record(name.following.forget_editions());
         }
         // Before anything changes, because that can take several steps.
-        name.note_editions(editions)?;
+        name.note_editions(editions).1?;
         if pin.options.name.is_empty() {
             pin.options.name = follow::version(&before, path).map_or_else(|| path.clone(), |(own, _)| own.options.name);
         }
@@ -96,7 +96,7 @@ impl MainCluster {
         let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
         name.record(name.following.forget(&replaced));
         name.record(name.following.start(version));
-        name.record(name.note_editions(editions)?);
+        name.record(name.note_editions(editions).0);
         name.record(name.following.set_terms(version, terms, writer));
         name.record(name.following.set_labels(&labels::of_start(&pin, path, entry), writer));
         Ok(name.decided(Some(logged)))

@@ -7,6 +7,7 @@ use crate::pinlog::Change;
 use cluster_component::component::Basis;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
+use cluster_core::pinset::editions::Outdated;
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, requests};
@@ -47,15 +48,16 @@ impl Name {
         self.change.add_records(edits);
     }
 
-    /// The edits by which a lookup has found these IPNS records. Fails if one is older than the cluster has seen.
-    pub(super) fn note_editions(&self, found: &[Edition]) -> Result<Vec<Edit>, ClusterError> {
-        self.following.note_editions(found).map_err(|Edition { key, sequence }| {
+    /// The edits by which a lookup has found these IPNS records, and the error if one can be older than the cluster has seen.
+    pub(super) fn note_editions(&self, found: &[Edition]) -> (Vec<Edit>, Result<(), ClusterError>) {
+        let mut editions = self.following.editions(&self.path, self.versions.iter().map(|(pin, _)| pin));
+        let noted = editions.note(found).map_err(|Outdated { key, next_sequence }| {
             ClusterError::Invalid(format!(
-                "the IPNS record of {key} is older than one that was seen before, or the IPFS daemon does not show it: publish \
-                 it again with `--sequence {}`. To accept it, unpin the name, and follow it again",
-                sequence.saturating_add(1)
+                "the IPNS record of {key} is older than one that was seen before, or the IPFS daemon has not shown both: \
+                 publish it again with `--sequence {next_sequence}`. To accept it, unpin the name, and follow it again"
             ))
-        })
+        });
+        (self.following.set_editions(&editions), noted)
     }
 
     /// Returns its terms, after it has [adopted](Following::adopt) those that only a version has.

@@ -11,9 +11,9 @@ use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock as _;
 use cluster_testkit::disk::DiskFault;
-use cluster_types::follow::{Edition, Followed};
+use cluster_types::follow::{Edition, Followed, Rank};
 use cluster_types::pin_change::PinChange;
-use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinMode, PinOptions, Purpose, Timestamp};
+use cluster_types::{Cid, Condition, Edit, Owner, PeerId, Pin, PinMode, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -33,6 +33,20 @@ fn point(cluster: &Cluster, peers: &[usize], item: u8) {
     for number in peers {
         cluster.peers[*number].daemon.world().paths.insert(PATH.into(), cid(item));
     }
+}
+
+/// At the first peer, the name leads through two IPNS names, of which the second has this record.
+fn publish(cluster: &Cluster, item: u8, sequence: u64) {
+    point(cluster, &[0], item);
+    let [outer, inner] =
+        ["outer", "inner"].map(|name| PeerId::from_bytes(&[b"\0\x05", name.as_bytes()].concat()).expect("an ID"));
+    let edition = |key, value: String, sequence| {
+        let rank = Some(Rank { sequence, expires: Timestamp::ZERO });
+        Edition { key, value: value.parse().expect("a path"), rank }
+    };
+    let chain =
+        vec![edition(outer, format!("/ipns/{inner}"), 0), edition(inner, format!("/ipfs/{}", cid(item)), sequence)];
+    cluster.peers[0].daemon.world().editions.insert(PATH.into(), chain);
 }
 
 /// The CIDs that are pinned after three minutes.
@@ -57,11 +71,7 @@ fn the_old_version_stays_until_the_new_one_has_all_its_copies() {
 #[test]
 fn an_earlier_ipns_record_replaces_no_version_until_the_name_is_followed_anew() {
     let cluster = following();
-    let publish = |item, sequence| {
-        point(&cluster, &[0], item);
-        let chain = vec![Edition { key: cluster.id(1), sequence: 0 }, Edition { key: cluster.id(0), sequence }];
-        cluster.peers[0].daemon.world().editions.insert(PATH.into(), chain);
-    };
+    let publish = |item, sequence| publish(&cluster, item, sequence);
     let condition = || cluster.ask(0, |c| c.health()).expect("reported").status;
     publish(2, 7);
     assert_eq!(pinned(&cluster), [2]);

@@ -504,3 +504,21 @@ fn a_name_that_a_restore_follows_again_has_the_labels_of_its_last_start() {
     cluster.run(180);
     assert_eq!([1, 3].map(|item| cluster.stored(0, item).expect("pinned").options.name), ["first", "last"]);
 }
+
+#[test]
+fn an_export_keeps_an_earlier_ipns_record_from_replacing_its_version() {
+    let cluster = following();
+    publish(&cluster, 2, 7);
+    assert_eq!(pinned(&cluster), [2]);
+
+    for purpose in [Purpose::Missing, Purpose::Verbatim] {
+        let restored = Cluster::of(3, &setup(2, 2));
+        publish(&restored, 1, 6);
+        let mut version = cluster.peers[0].exported_pins().next().expect("a version");
+        version.allocations.clear();
+        version.options.user_allocations = None;
+        restored.ask(0, |c| async move { c.request(Owner::followed(PATH), version, purpose).await }).expect("restored");
+
+        assert_eq!(pinned(&restored), [2], "{purpose:?}");
+    }
+}
