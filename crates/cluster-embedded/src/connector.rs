@@ -496,15 +496,14 @@ impl IpfsConnector for Embedded {
     async fn stored_links(&self, cid: &Cid, reads_leaves: bool) -> StoredLinks {
         let cid = **cid;
         let read = move |node: &Node| {
-            let present = node.store.look_up(&cid)?;
-            if !reads_leaves && present.as_ref().is_some_and(|present| present.leaf) {
+            if !reads_leaves && node.store.look_up(&cid)?.is_some_and(|present| present.leaf) {
                 return Ok(StoredLinks::Stored(Vec::new()));
             }
             Ok::<_, BlockError>(match node.store.get(&cid)? {
                 Some(data) => {
                     StoredLinks::Stored(dag::links::links_of(&cid, &data).into_iter().flatten().map(Cid).collect())
                 }
-                None if present.is_some() || node.store.lost_disk().is_some() => StoredLinks::Unknown,
+                None if node.store.knows(&cid)? || node.store.lost_disk().is_some() => StoredLinks::Unknown,
                 None => StoredLinks::Absent,
             })
         };
@@ -514,12 +513,17 @@ impl IpfsConnector for Embedded {
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         let cid = **cid;
         let look_up = move |node: &Node| {
-            let is_stored = node.store.look_up(&cid)?.is_some();
-            match node.store.lost_disk().filter(|_| !is_stored) {
+            if node.store.look_up(&cid)?.is_some() {
+                return Ok(true);
+            }
+            match node.store.lost_disk() {
                 Some(disk) => {
                     Err(BlockError::Busy(format!("the block {cid} can be on the disk {disk}, which cannot be used")))
                 }
-                None => Ok(is_stored),
+                None if node.store.knows(&cid)? => {
+                    Err(BlockError::Damaged(cid))
+                }
+                None => Ok(false),
             }
         };
         self.node.blocking(look_up).await

@@ -309,7 +309,8 @@ impl Node {
             DiskState::Unwritable(reason) => format!("the disk {disk} gets no new blocks ({reason}): check it"),
             DiskState::Emptying(0) if has_files(&disk) => format!(
                 "the disk {disk} is empty, except for files that are read-only or have bad sectors: when \
-                 `ipfs-cluster-ctl verify --all` has passed, remove it from ipfs_connector.embedded.disks"
+                 `ipfs-cluster-ctl verify --all` has passed, remove it from ipfs_connector.embedded.disks. If blocks are \
+                 missing, `ipfs-cluster-service embedded rebuild` reads these files again"
             ),
             DiskState::Emptying(0) => format!("the disk {disk} is empty: remove it from ipfs_connector.embedded.disks"),
             DiskState::Emptying(bytes) => {

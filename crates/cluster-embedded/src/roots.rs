@@ -57,8 +57,9 @@ impl Node {
             node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
             remove(node, &|root| {
                 node.roots(&given_up, root)?;
+                spared.iter().try_for_each(|cid| root(Root::Wanted(**cid, None)))?;
                 // After the pins, since a root gets its grace before it loses its pin.
-                node.in_grace(graces)?.iter().chain(&spared).try_for_each(|cid| root(Root::Spared(**cid, None)))
+                node.in_grace(graces)?.iter().try_for_each(|cid| root(Root::Spared(**cid, None)))
             })
         };
         self.blocking(work).await
@@ -68,7 +69,7 @@ impl Node {
         self.own.wanted.as_ref()?.gc_roots.as_ref()
     }
 
-    /// The roots that the cluster needs, and that are stored here without a pin.
+    /// The roots that the cluster needs, and that are stored here without a pin, also damaged ones.
     async fn spared(self: &Arc<Self>, given_up: &BTreeSet<Cid>) -> Result<Vec<Cid>, ConnectorError> {
         let mut roots = Vec::new();
         let Some(gc_roots) = self.gc_roots() else { return Ok(roots) };
@@ -78,7 +79,7 @@ impl Node {
                 let mut found = Vec::new();
                 for cid in page {
                     let is_kept = node.pins.get(&cid)?.is_some_and(|held| held.depth.is_none());
-                    found.extend((!is_kept && node.store.size(&cid)?.is_some()).then_some(cid));
+                    found.extend((!is_kept && node.store.knows(&cid)?).then_some(cid));
                 }
                 Ok::<_, BlockError>(found)
             });
@@ -94,7 +95,7 @@ impl Node {
             _ => root(Root::Pinned(*held.cid, held.depth)),
         })?;
         self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, given_up, root))?;
-        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Spared(*files, None)))
+        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Wanted(*files, None)))
     }
 }
 
@@ -119,7 +120,7 @@ impl Wanted {
                     if let Some(old) = pin.options.pin_update
                         && pins.get(&pin.cid)?.is_none_or(|held| held.is_damaged)
                     {
-                        root(Root::Spared(*old, None))?;
+                        root(Root::Wanted(*old, None))?;
                     }
                 }
             }

@@ -166,7 +166,7 @@ pub trait IpfsConnector: Component {
     /// Whether the daemon stores this block, pinned or not. Nothing is fetched. The default knows of no blocks.
     ///
     /// # Errors
-    /// When the daemon cannot be asked.
+    /// When the daemon cannot be asked, or knows that it cannot read the block now.
     async fn has_block(&self, _cid: &Cid) -> Result<bool, ConnectorError> {
         Ok(false)
     }

@@ -12,16 +12,18 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// By the device and the inode of the file.
-static BAD: Mutex<Vec<((u64, u64), u64)>> = Mutex::new(Vec::new());
+/// The device and the inode.
+type FileId = (u64, u64);
+
+static BAD: Mutex<Vec<(FileId, Range<u64>)>> = Mutex::new(Vec::new());
 
 pub(super) fn check(file: &File, part: Range<u64>) -> std::io::Result<()> {
     let id = id_of(file);
-    let is_bad = BAD.lock().iter().any(|(bad, at)| *bad == id && part.contains(at));
+    let is_bad = BAD.lock().iter().any(|(bad, bytes)| *bad == id && part.start < bytes.end && bytes.start < part.end);
     if is_bad { Err(rustix::io::Errno::IO.into()) } else { Ok(()) }
 }
 
-fn id_of(file: &File) -> (u64, u64) {
+fn id_of(file: &File) -> FileId {
     file.metadata().map(|found| (found.dev(), found.ino())).expect("it is open")
 }
 
@@ -30,8 +32,12 @@ struct BadSector(File);
 
 impl BadSector {
     fn at(folder: &Path, offset: u64) -> Self {
+        Self::over(folder, offset..offset + 1)
+    }
+
+    fn over(folder: &Path, bytes: Range<u64>) -> Self {
         let file = File::open(segment::path(folder, 0)).expect("a segment");
-        BAD.lock().push((id_of(&file), offset));
+        BAD.lock().push((id_of(&file), bytes));
         Self(file)
     }
 }
@@ -133,4 +139,22 @@ fn a_segment_with_a_bad_sector_moves_and_leaves_its_file() {
     assert_eq!(store.disks_with_left_files().map(|disks| disks.len()), Ok(1));
     drop((bad, store));
     assert_eq!(readable(&open(Arc::new(MemoryStore::new()))), [true; 4]);
+}
+
+#[test]
+fn a_collection_notices_megabytes_of_bad_sectors_and_rescues_the_blocks_behind_them() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = Blockstore::open(folder.path(), Arc::new(MemoryStore::new()), Limits::NONE).expect("opened");
+    let large = [5, 6, 7, 8].map(|byte| {
+        let data = Bytes::from(vec![byte; 1_000_000]);
+        (dag::hash::Naming::default().cid(dag::RAW, &data), data)
+    });
+    store.put(&large).and_then(|()| store.sync()).expect("stored");
+    let _bad = BadSector::over(folder.path(), 100..1_900_000);
+
+    let collected = store.collect(|keep| large[..3].iter().try_for_each(|(cid, _)| keep(Root::Pinned(*cid, None))));
+
+    assert_eq!(collected.expect("collected").failures.len(), 1);
+    let is_present = large.map(|(cid, _)| store.present(&cid).expect("an answer").is_some());
+    assert_eq!((is_present, store.has_untraced_damage()), ([false, false, true, false], Ok(true)));
 }

@@ -21,7 +21,7 @@ pub enum Root {
     Pinned(Cid, Option<u32>),
     /// The stored part of the DAG. If a block with links is damaged, the collection fails.
     Wanted(Cid, Option<u32>),
-    /// The part of the DAG that can be reached through stored blocks.
+    /// The part of the DAG that can be reached through readable blocks. Nothing needs it.
     Spared(Cid, Option<u32>),
     /// One block.
     Single(Cid),
@@ -297,7 +297,7 @@ impl Kept<'_> {
             }
             Root::Pinned(cid, depth) => self.follow(root, cid, depth)?,
             Root::Wanted(cid, depth) | Root::Spared(cid, depth) => {
-                if self.present(&cid)?.is_some() || self.store.row(cid.hash())?.is_some() {
+                if self.present(&cid)?.is_some() || self.store.knows(&cid)? {
                     self.follow(root, cid, depth)?;
                 } else {
                     self.live.blocks.insert(short(cid.hash()));
@@ -315,8 +315,9 @@ impl Kept<'_> {
             others => format!(" The same is true for {others} more."),
         };
         let text = format!(
-            "nothing was removed: block {block} of the pinned {root} is missing, so the blocks below it are \
-             unknown. The pin is retried automatically; if no peer has the block, unpin {root}.{others}"
+            "nothing was removed: block {block} of {root} is missing, so the blocks below it are unknown. Its pin is \
+             retried automatically; if no peer has the block, unpin {root}. If it has no pin and the block is lost for good, \
+             run `ipfs-cluster-service embedded rebuild`.{others}"
         );
         Err(BlockError::Incomplete(self.incomplete.keys().copied().collect(), text))
     }

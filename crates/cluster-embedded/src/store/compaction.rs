@@ -80,7 +80,7 @@ impl Blockstore {
     fn rewrite(&self, number: u32, live: &Live) -> Result<Option<String>, BlockError> {
         let _does_not_move = lock(&self.moving);
         let path = self.disks.path(number);
-        let refused = |e| BlockError::io(&path, &e);
+        let refused = |e| self.failed_at(number, &e);
         // Another caller's sync may include the copies, and fail. Then the index refers to this segment again, and the
         // lease reports the failure.
         let lease = self.lease();

@@ -217,6 +217,14 @@ impl Blockstore {
         self.note_short_segments()
     }
 
+    /// Returns the error of a failed pass over a segment. If that shows a loss, the next look for losses reads its blocks.
+    pub(super) fn failed_at(&self, number: u32, error: &io::Error) -> BlockError {
+        if is_loss(error) {
+            lock(&self.suspects).insert(number, 0);
+        }
+        BlockError::io(&self.disks.path(number), error)
+    }
+
     /// The same as [`note_losses`](Self::note_losses) for a report. Unless something is missing, it writes nothing.
     pub(crate) fn look_for_losses(&self) -> Result<(), BlockError> {
         self.disks.check();

@@ -8,6 +8,7 @@ use super::log::sync_folder;
 use super::open::{COPY, write_again};
 use super::{Blockstore, lock, segment};
 use std::collections::BTreeMap;
+use std::io;
 
 /// A disk that needs attention, by the folder that the configuration names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,8 +75,15 @@ impl Blockstore {
         if disk.calls.metadata(&to).is_ok() {
             return Err(BlockError::Busy(format!("{} is a second file of a segment: restart the peer", to.display())));
         }
-        let is_whole = source.calls.open(&from).and_then(|from| write_again(from, &disk.calls.create(&copy)?));
-        let is_whole = is_whole.and_then(|is_whole| disk.calls.rename(&copy, &to).map(|()| is_whole));
+        let file = source.calls.open(&from).map_err(|error| self.failed_at(number, &error))?;
+        let is_whole = disk.calls.create(&copy).and_then(|copy| write_again(file, &copy)).and_then(|is_whole| {
+            // The gaps of a disk that has gone are no bad sectors.
+            source.check_marker();
+            if !is_whole && source.is_lost() {
+                return Err(io::Error::other("its disk has just failed"));
+            }
+            disk.calls.rename(&copy, &to).map(|()| is_whole)
+        });
         let is_whole = is_whole.map_err(|error| {
             let _missing = disk.calls.remove(&copy);
             BlockError::Io(format!("cannot copy {} to {}: {error}", from.display(), disk.name()))

@@ -375,6 +375,11 @@ impl Blockstore {
         }
     }
 
+    /// Whether a block is stored, also if it cannot be read now: its sector or its file can come back.
+    pub(crate) fn knows(&self, cid: &Cid) -> Result<bool, BlockError> {
+        Ok(own(cid).is_some() || self.row(cid.hash())?.is_some())
+    }
+
     /// Returns the next blocks after this one, in the order of their hashes, as CIDs of raw data. The list is empty at
     /// the end.
     ///

@@ -13,7 +13,7 @@ pub(super) const PART: usize = 1 << 20;
 /// The system reads at least so many bytes from a device.
 const PAGE: u64 = 4 << 10;
 
-/// A file with more bad pages counts as unreadable. Each can take the device seconds.
+/// After so many bad pages of a file, each read that fails is skipped as a whole. A bad page can take the device seconds.
 const BAD_PAGES_MAX: u32 = 256;
 
 pub(super) struct Reader {
@@ -54,25 +54,26 @@ impl Reader {
         })
     }
 
-    /// The next bytes. There are none at the end of the file. `None`: it has passed a bad page.
+    /// The next bytes. There are none at the end of the file. `None`: it has passed bad pages.
     fn next(&mut self, most: usize) -> io::Result<Option<Vec<u8>>> {
         let is_bad = |error: &io::Error| is_loss(error) && error.kind() != io::ErrorKind::TimedOut;
-        let in_page = (PAGE - self.offset % PAGE).min(most as u64);
-        let is_careful = self.offset < self.careful_until;
-        match self.file.read_some(self.offset, if is_careful { in_page as usize } else { most }) {
+        let is_patient = self.bad_pages < BAD_PAGES_MAX;
+        let is_careful = is_patient && self.offset < self.careful_until;
+        let length = if is_careful { (PAGE - self.offset % PAGE).min(most as u64) } else { most as u64 };
+        match self.file.read_some(self.offset, length as usize) {
             Ok(bytes) => {
                 self.offset += bytes.len() as u64;
                 Ok(Some(bytes))
             }
-            Err(error) if !is_bad(&error) || self.bad_pages == BAD_PAGES_MAX => Err(error),
-            Err(_) if !is_careful => {
+            Err(error) if !is_bad(&error) => Err(error),
+            Err(_) if is_patient && !is_careful => {
                 self.careful_until = self.offset + most as u64;
                 self.next(most)
             }
             Err(_) => {
                 let rest = self.file.quick(File::metadata)?.len().saturating_sub(self.offset);
                 self.bad_pages += 1;
-                self.offset += in_page.min(rest);
+                self.offset += length.min(rest);
                 Ok((rest == 0).then(Vec::new))
             }
         }

@@ -5,7 +5,7 @@ use crate::census::stores::{Unsure, describe_unsure};
 use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
-use cluster_component::errors::{ClusterError, StateError};
+use cluster_component::errors::{ClusterError, ConnectorError, StateError};
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
@@ -232,11 +232,14 @@ async fn may_hold(connector: Option<&dyn IpfsConnector>, cid: &Cid, own: &PeerCo
         CopyState::Failed(_) | CopyState::Dropped => {
             // The daemon of another peer cannot be asked.
             let Some(connector) = connector else { return Ok(true) };
-            connector.has_block(cid).await.map_err(|error| {
-                let advice =
-                    if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };
-                format!("{error}{advice}")
-            })
+            match connector.has_block(cid).await {
+                Err(error) if error.is_blocked() => {
+                    Err(format!("{error} (unpin it, or remove it from the daemon's denylist)"))
+                }
+                // The root is damaged.
+                Err(ConnectorError::Refused(_)) => Ok(true),
+                has => has.map_err(|error| error.to_string()),
+            }
         }
         _ => Ok(false),
     }

@@ -73,7 +73,7 @@ impl TrackerShell {
         let connector = &*self.parts.connector;
         let forms = Forms { me: self.parts.me, state: &*self.state, connector, clock: &*self.parts.clock };
         let take = |question, asked| self.ask_holders(question, asked);
-        Ok(!connector.has_block(&root.cid).await? || forms.has_copies(root.clone(), take).await?)
+        Ok(connector.has_block(&root.cid).await == Ok(false) || forms.has_copies(root.clone(), take).await?)
     }
 
     /// Why a pin stays here, as far as it is known.

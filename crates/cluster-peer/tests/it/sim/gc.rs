@@ -51,6 +51,35 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
 }
 
 #[test]
+fn sim_a_root_that_cannot_be_read_holds_up_collections_and_drains_while_its_pin_has_no_copy() {
+    let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
+    store(&cluster, 0, file(0));
+    let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) };
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    cluster.run(900);
+    let segments = |cluster: &Cluster, at: usize| cluster.peers[at].node.as_ref().expect("a node").segments();
+    let segment = segments(&cluster, 0).pop().expect("a segment");
+    let turn_bit_of_root = || {
+        let mut bytes = std::fs::read(&segment).expect("read");
+        let at = bytes.len() - 10;
+        bytes[at] ^= 1;
+        std::fs::write(&segment, bytes).expect("written");
+    };
+    turn_bit_of_root();
+    segments(&cluster, 1).iter().for_each(|path| std::fs::remove_file(path).expect("removed"));
+    cluster.run(30);
+
+    let collected = cluster.ask(0, |c| async move { c.repo_gc_local().await });
+    assert!(format!("{collected:?}").contains("the blocks below it are unknown"), "{collected:?}");
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(120);
+    assert_eq!(cluster.ask(0, |c| async move { c.drain(None).await }).map(|it| it.state), Ok(DrainState::Draining));
+
+    turn_bit_of_root();
+    assert_eq!(cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(0))), Some(true));
+}
+
+#[test]
 fn a_collection_keeps_a_moved_pin_and_the_trash_while_a_holder_searches_for_damage() {
     let cluster = Cluster::of(2, &setup(1, 1));
     let former = cluster.id(0);
