@@ -19,9 +19,9 @@ pub fn as_defined(definition: &Command, args: impl IntoIterator<Item = OsString>
         let Some(text) = arg.to_str().filter(|_| !ended) else { return Some(arg) };
         let text = with_its_dashes(text);
         is_value = text.strip_prefix('-').is_some_and(|name| options.contains(name.trim_start_matches('-')));
-        match text.strip_prefix("--").and_then(|rest| rest.split_once('=')) {
-            Some((name, value)) if flags.contains(name) => match truth(value) {
-                Some(true) => Some(format!("--{name}").into()),
+        match text.split_once('=').filter(|_| text.starts_with('-')) {
+            Some((flag, value)) if flags.contains(flag.trim_start_matches('-')) => match truth(value) {
+                Some(true) => Some(flag.into()),
                 Some(false) => None,
                 None => Some(text.into()),
             },
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn the_flag_syntax_of_the_reference_is_accepted() {
         let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-        let below = Command::new("add").args([flag("wl"), flag("wait"), flag("both")]);
+        let below = Command::new("add").args([flag("wl"), flag("wait").short('w'), flag("both")]);
         let named = Arg::new("name").long("name").short('n');
         let definition =
             Command::new("ctl").args([Arg::new("encoding").long("encoding"), Arg::new("both").long("both"), named]);
@@ -87,6 +87,8 @@ mod tests {
             "--wait",
             "--wait=false",
             "-wl=T",
+            "-w=false",
+            "--w=true",
             "--wait=x",
             "--both=true",
             "-",
@@ -106,6 +108,7 @@ mod tests {
             "-r",
             "--wait",
             "--wl",
+            "-w",
             "--wait=x",
             "--both=true",
             "-",
