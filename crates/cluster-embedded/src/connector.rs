@@ -520,9 +520,7 @@ impl IpfsConnector for Embedded {
                 Some(disk) => {
                     Err(BlockError::Busy(format!("the block {cid} can be on the disk {disk}, which cannot be used")))
                 }
-                None if node.store.knows(&cid)? => {
-                    Err(BlockError::Damaged(cid))
-                }
+                None if node.store.knows(&cid)? => Err(BlockError::Damaged(cid)),
                 None => Ok(false),
             }
         };

@@ -183,9 +183,7 @@ impl Offline {
     pub fn export(&self, out: &mut impl Write) -> Result<u64, OfflineError> {
         let (mut count, mut line) = (0, Vec::new());
         let pinset = self.pinset()?;
-        // With raft, a start changes all versions of its name.
-        let names =
-            if self.raft.is_some() { Default::default() } else { names_for_export(&ReplicaState::new(self.store())) };
+        let names = names_for_export(|prefix| pinset.records_below(prefix));
         for entry in pinset.entries() {
             line.clear();
             names.as_exported(entry?).write_line(&mut line);

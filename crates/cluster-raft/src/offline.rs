@@ -8,6 +8,7 @@ use crate::types::{LogId, Member, Membership};
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{State, StateRead, edited};
 use cluster_component::errors::StateError;
+use cluster_types::account::Records;
 use cluster_types::space::SIZE_RECORDS;
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Edit, PeerId, Pin, StateEntry};
@@ -134,11 +135,26 @@ impl Pinset {
     /// # Errors
     /// When the state cannot be read.
     pub fn records(&self) -> Result<Vec<StateEntry>, StateError> {
-        let mut all: BTreeMap<_, _> =
-            self.state.records_before(SIZE_RECORDS)?.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        all.extend(self.later_records.clone());
-        all.retain(|key, _| key.as_str() < SIZE_RECORDS);
-        Ok(all.into_iter().filter_map(|(key, value)| Some(StateEntry::Record(key, value?))).collect())
+        let all = self.with_later(self.state.records_before(SIZE_RECORDS)?, |key| key < SIZE_RECORDS);
+        Ok(all.into_iter().map(|(key, value)| StateEntry::Record(key, value)).collect())
+    }
+
+    /// The records whose keys have this prefix.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub fn records_below(&self, prefix: &str) -> Result<Records, StateError> {
+        Ok(self.with_later(self.state.records(prefix)?, |key| key.starts_with(prefix)))
+    }
+
+    fn with_later(&self, mut records: Records, is_asked: impl Fn(&str) -> bool) -> Records {
+        for (key, value) in self.later_records.iter().filter(|(key, _)| is_asked(key)) {
+            match value {
+                Some(value) => records.insert(key.clone(), value.clone()),
+                None => records.remove(key),
+            };
+        }
+        records
     }
 
     /// As [`pins`](Self::pins), with their requests.

@@ -15,7 +15,7 @@ pub const KEY_PINNED_BEFORE: &str = "follow-keeps-pin";
 /// Begins the word of an entry that has the pin name and the metadata of the name, if the version has others.
 pub const WORD_LABELS: &str = "labels=";
 
-/// Begins each word of an exported entry that has the latest IPNS record of a key.
+/// Begins each word of an entry that names an IPNS record on the way to its version.
 pub const WORD_RECORD: &str = "record=";
 
 /// The most versions that are kept.

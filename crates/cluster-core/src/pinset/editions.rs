@@ -2,7 +2,7 @@
 //! still valid, whose content must not replace the latest version.
 //!
 //! What is known of a key is stored as `VALUE:SEQUENCE:SECONDS:NANOSECONDS`: a hash of the path, and the rank if the daemon has
-//! shown one. Exports have it in the entries of the versions, as words `record=KEY:…`.
+//! shown one. The entry of a version has those with which it was made, or exported, as words `record=KEY:…`.
 
 use super::digest::short_hash;
 use cluster_types::follow::{Edition, KEY_PREFIX, Rank, WORD_RECORD};
@@ -30,7 +30,13 @@ struct Known {
 }
 
 impl Editions {
-    /// Takes the records of a lookup, or none of them.
+    /// The records of one lookup.
+    #[must_use]
+    pub fn of(found: &[Edition]) -> Self {
+        Self(found.iter().map(|edition| (edition.key, Known::of(edition))).collect())
+    }
+
+    /// Takes the records of a lookup, or none of them. It then forgets the keys through which the name no longer leads.
     ///
     /// # Errors
     /// If one has another value than the latest one, and is not known to be later.
@@ -49,10 +55,11 @@ impl Editions {
             }
         }
         found.iter().for_each(|edition| self.add(edition.key, Known::of(edition)));
+        self.0.retain(|key, _| found.iter().any(|edition| edition.key == *key));
         Ok(())
     }
 
-    /// Adds what the export of a version has listed.
+    /// Adds those in the entry of a version.
     pub(super) fn add_listed(&mut self, version: &Pin, path: &str) {
         let entry = version.options.metadata.as_ref().and_then(|metadata| metadata.get(&format!("{KEY_PREFIX}{path}")));
         let words = entry.into_iter().flat_map(|entry| entry.split(' '));
@@ -73,7 +80,7 @@ impl Editions {
     }
 
     /// Writes them into the entry of a version.
-    pub(super) fn list(&self, version: &mut Pin, path: &str) {
+    pub fn list(&self, version: &mut Pin, path: &str) {
         let metadata = version.options.metadata.as_mut().filter(|_| !self.0.is_empty());
         let Some(entry) = metadata.and_then(|metadata| metadata.get_mut(&format!("{KEY_PREFIX}{path}"))) else {
             return;
@@ -167,6 +174,24 @@ mod tests {
         let mut listed = Editions::default();
         listed.add_listed(&version, PATH);
         assert_eq!((listed.0.len(), listed), (1, editions));
+    }
+
+    #[test]
+    fn the_later_record_counts_whichever_peer_has_written_last() {
+        const PATH: &str = "/ipns/name";
+        let key = PeerId::random();
+        let [earlier, later] =
+            ["aa:1:9:0", "bb:2:5:0"].map(|text| Editions([(key, Known::parse(text).expect("read"))].into()));
+        let unwritten = super::super::following::Following::new(PATH, Default::default());
+        let mut merged = unwritten.clone();
+
+        for editions in [&later, &earlier] {
+            merged.apply(&unwritten.set_editions(editions, PeerId::random()));
+        }
+
+        assert_eq!(merged.editions(PATH, []), later);
+        assert_eq!(merged.set_editions(&later, PeerId::random()), []);
+        assert_eq!(merged.set_editions(&Editions::default(), key), merged.forget_editions());
     }
 
     proptest! {

@@ -10,7 +10,7 @@
 //! follow/HASH/cause/PEER/COUNT   versions are made because of that start. It is written again with each `made`
 //! follow/HASH/last               the highest number of a version that a client or an expiry has removed
 //! follow/HASH/last/made          the latest time of such a version, in seconds since 1970
-//! follow/HASH/edition/KEY        the latest IPNS record of this key that a lookup has found
+//! follow/HASH/edition/KEY/PEER   the latest IPNS record of this key that a lookup of this peer has found
 //! follow/HASH/plain              the CID that a client has last pinned by the path, without following it. The byte 1: any
 //! follow/HASH/terms              the terms with which a client has followed it, and the number of their version
 //! follow/HASH/terms/PEER         the same with crdt. Those that peers have written at the same time combine
@@ -42,7 +42,7 @@ use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::{Followed, KEY_PREFIX};
 use cluster_types::request::RECORD_BYTES_MAX;
-use cluster_types::{Cid, Edit, PeerId, Pin, StateEntry, Timestamp};
+use cluster_types::{Cid, Edit, PeerId, Pin, Requests, StateEntry, Timestamp};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -114,16 +114,21 @@ impl AllNames {
     #[must_use]
     pub fn as_exported(&self, mut entry: StateEntry) -> StateEntry {
         if let StateEntry::Requests(requests) = &mut entry {
-            for (owner, request) in &mut requests.by_owner {
-                if let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX)
-                    && let Some(name) = self.0.get(&Following::prefix(path))
-                {
-                    name.raise_if_late(path, request);
-                    name.editions(path, [&*request]).list(request, path);
-                }
-            }
+            self.complete(requests);
         }
         entry
+    }
+
+    /// The same for the requests of an entry.
+    pub fn complete(&self, requests: &mut Requests) {
+        for (owner, request) in &mut requests.by_owner {
+            if let Some(path) = owner.as_str().strip_prefix(KEY_PREFIX)
+                && let Some(name) = self.0.get(&Following::prefix(path))
+            {
+                name.raise_if_late(path, request);
+                name.editions(path, [&*request]).list(request, path);
+            }
+        }
     }
 }
 
@@ -216,23 +221,37 @@ impl Following {
         Vec::from_iter((!self.stands_for(cid)).then(|| Edit::Record(self.key("plain"), Some(cid.to_bytes()))))
     }
 
-    /// The latest IPNS records that its lookups have found, also those before an export of these versions.
+    /// The latest IPNS records that its lookups have found, also those in the entries of these versions. Records without a
+    /// rank are ordered like the versions, of which the latest must come last.
     pub fn editions<'a>(&self, path: &str, versions: impl IntoIterator<Item = &'a Pin>) -> Editions {
         let mut editions = Editions::default();
+        self.edition_records().for_each(|(_, key, text)| editions.add_text(key, &String::from_utf8_lossy(text)));
         versions.into_iter().for_each(|version| editions.add_listed(version, path));
-        let prefix = self.key(EDITION);
-        for (key, text) in self.below(EDITION) {
-            editions.add_text(&key[prefix.len()..], &String::from_utf8_lossy(text));
-        }
         editions
     }
 
-    /// The edits that store them.
+    /// The edits that store them. Each peer has its own records, so that no merge replaces a later one.
     #[must_use]
-    pub fn set_editions(&self, editions: &Editions) -> Vec<Edit> {
-        let records = editions.texts().map(|(key, text)| (self.key(&format!("{EDITION}{key}")), text.into_bytes()));
-        let changed = records.filter(|(key, text)| self.records.get(key) != Some(text));
-        changed.map(|(key, text)| Edit::Record(key, Some(text))).collect()
+    pub fn set_editions(&self, editions: &Editions, writer: PeerId) -> Vec<Edit> {
+        let texts = BTreeMap::from_iter(editions.texts().map(|(key, text)| (key.to_string(), text.into_bytes())));
+        let is_new =
+            |(key, text): &(&String, &Vec<u8>)| !self.edition_records().any(|it| (it.1, it.2) == (*key, *text));
+        let own = |(key, text): (_, &Vec<u8>)| {
+            Edit::Record(self.key(&format!("{EDITION}{key}/{writer}")), Some(text.clone()))
+        };
+        let unused = self.edition_records().filter(|(_, key, _)| !texts.contains_key(*key));
+        texts
+            .iter()
+            .filter(is_new)
+            .map(own)
+            .chain(unused.map(|(record, ..)| Edit::Record(record.clone(), None)))
+            .collect()
+    }
+
+    /// The key of each record, its IPNS key, and its value.
+    fn edition_records(&self) -> impl Iterator<Item = (&String, &str, &Vec<u8>)> {
+        let begin = self.key(EDITION).len();
+        self.below(EDITION).filter_map(move |(record, text)| Some((record, record[begin..].split('/').next()?, text)))
     }
 
     /// The edits by which any record is accepted again.

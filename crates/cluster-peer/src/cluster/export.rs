@@ -45,7 +45,8 @@ impl MainCluster {
         let is_for_tenant = tenant.is_some();
         let list = async move {
             self.check_first_pinset()?;
-            let names = if is_for_tenant { Default::default() } else { names_for_export(&*self.state) };
+            let names =
+                if is_for_tenant { Default::default() } else { names_for_export(|prefix| self.state.records(prefix)) };
             let pages = match blocking(|| Snapshot::of(&*self.state, tenant.as_ref())) {
                 Ok(Some(snapshot)) => snapshot.pages(),
                 Ok(None) => self.list_entries(tenant),

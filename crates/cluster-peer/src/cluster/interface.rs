@@ -103,7 +103,7 @@ impl Pins for MainCluster {
     }
 
     async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
-        self.stored_requests(cid).await
+        self.exported_requests(cid).await
     }
 
     async fn shards(&self, root: Cid) -> Result<Vec<Pin>, ClusterError> {

@@ -7,12 +7,13 @@
 use super::name::Name;
 use crate::cluster::MainCluster;
 use crate::pinlog::Change;
-use cluster_component::component::{Leadership, StateRead};
-use cluster_component::errors::ClusterError;
+use cluster_component::component::Leadership;
+use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::following::{AllNames, Version};
+use cluster_core::pinset::following::{AllNames, Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
+use cluster_types::account::Records;
 use cluster_types::follow::{Followed, KEY_PREFIX};
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests, Timestamp};
 
@@ -20,8 +21,8 @@ const AWAITS_LIFE: &str = "an expired version stays, because its name lives long
                            those that are down, or remove them with `ipfs-cluster-ctl peers rm`";
 
 /// Call this before the pins of an export are read. That also saves those of a damaged datastore, so an error is only logged.
-pub fn names_for_export(state: &dyn StateRead) -> AllNames {
-    blocking(|| state.records(AllNames::PREFIX).map(AllNames::new))
+pub fn names_for_export(records: impl FnOnce(&str) -> Result<Records, StateError>) -> AllNames {
+    blocking(|| records(AllNames::PREFIX).map(AllNames::new))
         .inspect_err(
             |error| tracing::warn!(%error, "cannot read the options of the names: using those of their versions"),
         )
@@ -29,6 +30,22 @@ pub fn names_for_export(state: &dyn StateRead) -> AllNames {
 }
 
 impl MainCluster {
+    /// The requests for a CID, as an export has them.
+    pub(in crate::cluster) async fn exported_requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
+        let stored = self.stored_requests(cid).await?;
+        let mut records = Records::new();
+        for path in follow::names(&stored) {
+            records.extend(blocking(|| self.state.records(&Following::prefix(path)))?);
+        }
+        if records.is_empty() {
+            return Ok(stored);
+        }
+        // Again, because they must not be older than the records.
+        let mut requests = self.stored_requests(cid).await?;
+        AllNames::new(records).complete(&mut requests);
+        Ok(requests)
+    }
+
     /// Gives the late versions the terms of their name, as far as the members agree.
     pub(super) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let late = with_other_terms(&mut self.read_name(path)?).into_iter().flat_map(|(_, late)| late);

@@ -11,6 +11,7 @@ use cluster_component::ports::in_time;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::facts::Reach;
+use cluster_core::pinset::editions::Editions;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::{follow, labels};
 use cluster_types::follow::Followed;
@@ -75,28 +76,34 @@ impl MainCluster {
         }
         let resolved = self.resolve_latest(path).await;
         self.raise_late(path).await?;
-        if let Ok(cid) = resolved
-            && !follow::is_latest(cid, &name.versions, self.parts.clock.now().wall)
+        if let Ok((cid, editions)) = &resolved
+            && !follow::is_latest(*cid, &name.versions, self.parts.clock.now().wall)
         {
-            self.pin_version(path, cid, Version::of(pin, latest)).await?;
+            self.pin_version(path, *cid, editions, Version::of(pin, latest)).await?;
         }
         self.relabel_late(path).await?;
-        self.remove_superseded(path, resolved?).await
+        self.remove_superseded(path, resolved?.0).await
     }
 
     /// Fails for an earlier IPNS record than the cluster has seen. Its content would replace the latest version.
-    async fn resolve_latest(&self, path: &str) -> Result<Cid, ClusterError> {
-        let (cid, editions) = self.parts.connector.resolve_name(path).await?;
-        if editions.is_empty() {
-            return Ok(cid);
+    async fn resolve_latest(&self, path: &str) -> Result<(Cid, Editions), ClusterError> {
+        let (cid, found) = self.parts.connector.resolve_name(path).await?;
+        if !found.is_empty() {
+            let (noted, accepted) = self.read_name(path)?.note_editions(&found, self.parts.rpc.me());
+            self.pin_log.log_records(noted).await?;
+            accepted?;
         }
-        let (edits, noted) = self.read_name(path)?.note_editions(&editions);
-        self.pin_log.log_records(edits).await?;
-        noted.map(|()| cid)
+        Ok((cid, Editions::of(&found)))
     }
 
     /// Pins the answer of a lookup that began when `latest` was the latest version.
-    async fn pin_version(&self, path: &str, cid: Cid, latest: Version) -> Result<(), ClusterError> {
+    async fn pin_version(
+        &self,
+        path: &str,
+        cid: Cid,
+        editions: &Editions,
+        latest: Version,
+    ) -> Result<(), ClusterError> {
         let decide = async |mut name: Name, [before]: [Requests; 1]| {
             let known = name.identities();
             // A version that was made meanwhile can come from a later answer. The next lookup starts from there.
@@ -108,6 +115,7 @@ impl MainCluster {
             let (next, made) = self.next_entry(&name, name.versions[0].1.keep);
             let mut pin = next_version(&mut name, cid, next, made);
             terms.raise(&mut pin, path);
+            editions.list(&mut pin, path);
             name.record(name.following.make(Version::of(&pin, &next), terms, &known));
             let request = self.decide_request(&Owner::followed(path), pin, Purpose::Verbatim, false, before).await?;
             let logged = name.change.add(request);

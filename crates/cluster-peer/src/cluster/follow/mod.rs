@@ -14,6 +14,7 @@ use super::MainCluster;
 use crate::pinlog::Change;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
+use cluster_core::pinset::editions::Editions;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, labels};
@@ -73,7 +74,8 @@ impl MainCluster {
             name.record(name.following.forget_editions());
         }
         // Before anything changes, because that can take several steps.
-        name.note_editions(editions).1?;
+        let (noted, accepted) = name.note_editions(editions, self.parts.rpc.me());
+        accepted?;
         if pin.options.name.is_empty() {
             pin.options.name = follow::version(&before, path).map_or_else(|| path.clone(), |(own, _)| own.options.name);
         }
@@ -81,6 +83,7 @@ impl MainCluster {
         // The client can have copied the metadata of a version, with labels or with another name in it.
         let mut pin = Pin { timestamp: made, ..follow::unfollowed(pin) };
         entry.set(&mut pin.options, path);
+        Editions::of(editions).list(&mut pin, path);
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let request = self.decide_request(&owner, pin, Purpose::Pin, false, before).await?;
@@ -96,7 +99,7 @@ impl MainCluster {
         let writer = (self.parts.consensus.leadership() == Leadership::EveryPeer).then(|| self.parts.rpc.me());
         name.record(name.following.forget(&replaced));
         name.record(name.following.start(version));
-        name.record(name.note_editions(editions).0);
+        name.record(noted);
         name.record(name.following.set_terms(version, terms, writer));
         name.record(name.following.set_labels(&labels::of_start(&pin, path, entry), writer));
         Ok(name.decided(Some(logged)))

@@ -12,7 +12,7 @@ use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{follow, requests};
 use cluster_types::follow::{Edition, Followed};
-use cluster_types::{Cid, Edit, Owner, Pin, Requests, Timestamp};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, Requests, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -49,15 +49,15 @@ impl Name {
     }
 
     /// The edits by which a lookup has found these IPNS records, and the error if one can be older than the cluster has seen.
-    pub(super) fn note_editions(&self, found: &[Edition]) -> (Vec<Edit>, Result<(), ClusterError>) {
-        let mut editions = self.following.editions(&self.path, self.versions.iter().map(|(pin, _)| pin));
+    pub(super) fn note_editions(&self, found: &[Edition], writer: PeerId) -> (Vec<Edit>, Result<(), ClusterError>) {
+        let mut editions = self.following.editions(&self.path, self.versions.iter().rev().map(|(pin, _)| pin));
         let noted = editions.note(found).map_err(|Outdated { key, next_sequence }| {
             ClusterError::Invalid(format!(
                 "the IPNS record of {key} is older than one that was seen before, or the IPFS daemon has not shown both: \
                  publish it again with `--sequence {next_sequence}`. To accept it, unpin the name, and follow it again"
             ))
         });
-        (self.following.set_editions(&editions), noted)
+        (self.following.set_editions(&editions, writer), noted)
     }
 
     /// Returns its terms, after it has [adopted](Following::adopt) those that only a version has.

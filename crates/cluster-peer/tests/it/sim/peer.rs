@@ -256,7 +256,7 @@ impl Peer {
 
     /// The pins that `state export` lists.
     pub(super) fn exported_pins(&self) -> impl Iterator<Item = cluster_types::Pin> {
-        let names = cluster_peer::cluster::names_for_export(&*self.consensus().state());
+        let names = cluster_peer::cluster::names_for_export(|prefix| self.consensus().state().records(prefix));
         self.export().into_iter().filter_map(move |all| names.as_exported(all.into()).into_pin())
     }
 

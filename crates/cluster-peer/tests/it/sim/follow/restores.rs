@@ -506,15 +506,21 @@ fn a_name_that_a_restore_follows_again_has_the_labels_of_its_last_start() {
 }
 
 #[test]
-fn an_export_keeps_an_earlier_ipns_record_from_replacing_its_version() {
+fn a_copy_of_a_version_keeps_an_earlier_ipns_record_from_replacing_it() {
     let cluster = following();
-    publish(&cluster, 2, 7);
-    assert_eq!(pinned(&cluster), [2]);
+    for sequence in [5, 7] {
+        publish(&cluster, 2, sequence);
+        assert_eq!(pinned(&cluster), [2]);
+    }
+    let exported = cluster.peers[0].exported_pins().next().expect("a version");
+    let single = cluster.ask(0, |c| async move { c.requests(cid(2)).await }).expect("read").pin().expect("a pin");
+    let listed = cluster.stored(0, 2).expect("pinned");
 
-    for purpose in [Purpose::Missing, Purpose::Verbatim] {
+    for (mut version, purpose, earlier) in
+        [(exported, Purpose::Missing, 6), (single, Purpose::Verbatim, 6), (listed, Purpose::Extend, 4)]
+    {
         let restored = Cluster::of(3, &setup(2, 2));
-        publish(&restored, 1, 6);
-        let mut version = cluster.peers[0].exported_pins().next().expect("a version");
+        publish(&restored, 1, earlier);
         version.allocations.clear();
         version.options.user_allocations = None;
         restored.ask(0, |c| async move { c.request(Owner::followed(PATH), version, purpose).await }).expect("restored");
