@@ -70,19 +70,23 @@ pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), Strin
     [cluster_types::json::to_go_json(&Imported { root: Some(root) }), vec![b'\n']].concat().into()
 }
 
-/// An existing pin keeps its name and its other options. The request of another owner is not enough: they can remove it.
+/// An existing pin keeps its name and its other options, but no longer expires. The request of another owner is not enough: they can remove it.
 async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<Pin, RpcError> {
     rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
     let requests = rpc.call::<Cluster::Requests>(Target::Local, cid).await?;
-    let (pin, purpose) = match requests
-        .by_owner
-        .get(&Owner::SHARED)
-        .filter(|shared| shared.options.mode == PinMode::Recursive)
-    {
-        // A client can be removing it at this moment.
-        Some(shared) => (Pin { timestamp: shared.timestamp, ..held_here(rpc, cid, String::new()) }, Purpose::Missing),
-        None => (held_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()), Purpose::Upload),
-    };
+    let (pin, purpose) =
+        match requests.by_owner.get(&Owner::SHARED).filter(|shared| shared.options.mode == PinMode::Recursive) {
+            // A client can be removing it at this moment.
+            Some(shared) => {
+                let mut pin = Pin { timestamp: shared.timestamp, ..held_here(rpc, cid, String::new()) };
+                pin.options.replication_factor_min = shared.options.replication_factor_min;
+                pin.options.replication_factor_max = shared.options.replication_factor_max;
+                (pin, Purpose::Extend)
+            }
+            None => {
+                (held_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()), Purpose::Upload)
+            }
+        };
     rpc.call::<Cluster::Request>(Target::Local, (Owner::SHARED, pin, purpose)).await
 }
 
