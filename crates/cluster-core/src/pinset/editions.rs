@@ -189,7 +189,7 @@ mod tests {
             merged.apply(&unwritten.set_editions(editions, PeerId::random()));
         }
 
-        assert_eq!(merged.editions(PATH, []), later);
+        assert_eq!(merged.editions(PATH, None), later);
         assert_eq!(merged.set_editions(&later, PeerId::random()), []);
         assert_eq!(merged.set_editions(&Editions::default(), key), merged.forget_editions());
     }

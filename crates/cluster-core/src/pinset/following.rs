@@ -126,7 +126,7 @@ impl AllNames {
                 && let Some(name) = self.0.get(&Following::prefix(path))
             {
                 name.raise_if_late(path, request);
-                name.editions(path, [&*request]).list(request, path);
+                name.editions(path, Some(request)).list(request, path);
             }
         }
     }
@@ -221,12 +221,13 @@ impl Following {
         Vec::from_iter((!self.stands_for(cid)).then(|| Edit::Record(self.key("plain"), Some(cid.to_bytes()))))
     }
 
-    /// The latest IPNS records that its lookups have found, also those in the entries of these versions. Records without a
-    /// rank are ordered like the versions, of which the latest must come last.
-    pub fn editions<'a>(&self, path: &str, versions: impl IntoIterator<Item = &'a Pin>) -> Editions {
+    /// The latest IPNS records that its lookups have found, and those in the entry of its `latest` version. Earlier versions can
+    /// be from before a client has accepted an older record.
+    #[must_use]
+    pub fn editions(&self, path: &str, latest: Option<&Pin>) -> Editions {
         let mut editions = Editions::default();
         self.edition_records().for_each(|(_, key, text)| editions.add_text(key, &String::from_utf8_lossy(text)));
-        versions.into_iter().for_each(|version| editions.add_listed(version, path));
+        latest.into_iter().for_each(|version| editions.add_listed(version, path));
         editions
     }
 

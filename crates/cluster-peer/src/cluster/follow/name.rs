@@ -50,7 +50,7 @@ impl Name {
 
     /// The edits by which a lookup has found these IPNS records, and the error if one can be older than the cluster has seen.
     pub(super) fn note_editions(&self, found: &[Edition], writer: PeerId) -> (Vec<Edit>, Result<(), ClusterError>) {
-        let mut editions = self.following.editions(&self.path, self.versions.iter().rev().map(|(pin, _)| pin));
+        let mut editions = self.following.editions(&self.path, self.versions.first().map(|(pin, _)| pin));
         let noted = editions.note(found).map_err(|Outdated { key, next_sequence }| {
             ClusterError::Invalid(format!(
                 "the IPNS record of {key} is older than one that was seen before, or the IPFS daemon has not shown both: \

@@ -528,3 +528,22 @@ fn a_copy_of_a_version_keeps_an_earlier_ipns_record_from_replacing_it() {
         assert_eq!(pinned(&restored), [2], "{purpose:?}");
     }
 }
+
+#[test]
+fn an_imported_version_brings_back_no_ipns_record_from_before_the_last_start() {
+    let cluster = following();
+    publish(&cluster, 2, 50);
+    assert_eq!(pinned(&cluster), [2]);
+    let old = cluster.peers[0].exported_pins().next().expect("a version");
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("stopped");
+    publish(&cluster, 3, 1);
+    let mut options = PinOptions::default();
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    let consensus = cluster.peers[0].consensus();
+    cluster.ask(0, |_| async move { consensus.log_pin(old).await }).expect("imported");
+
+    publish(&cluster, 1, 2);
+
+    assert_eq!(pinned(&cluster), [1, 2, 3]);
+}
