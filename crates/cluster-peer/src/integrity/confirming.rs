@@ -195,7 +195,7 @@ impl Integrity {
     async fn check_for_peer(&self, cid: Cid) -> Option<Check> {
         let begun = self.clock.now().mono;
         let pin = blocking(|| self.state.get(&cid)).ok()??;
-        let (error, valid_min) = match self.check(&pin, &Reading::default()).await {
+        let (error, valid_min) = match self.check_held(&pin, &Reading::default()).await {
             Ok(Some(verified)) if !verified.is_whole() => return None,
             // A connector that cannot read its blocks is taken at its word.
             Ok(_) => (None, VALID_MIN),

@@ -10,6 +10,8 @@ use crate::known_damage::{self, mark};
 use cluster_component::PAGE_MAX;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::{ConnectorError, TrackerError};
+use cluster_component::ports::sleep;
+use cluster_component::refusal::RefusalCause;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_core::tracker::machine::Event;
 use cluster_types::store::{Batch, StoreError, Table};
@@ -17,9 +19,21 @@ use cluster_types::{Cid, Pin};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The damage, if only the connector knows more.
 pub(crate) const NOTICED: &str = "blocks are missing, unreadable or do not match their CIDs";
+
+/// The wait after an error of the daemon or of the datastore.
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// A copy counts as damaged after this many checks have failed although the daemon answers.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// Whether a request was turned away, also by a proxy, before the daemon has tried to read.
+pub(super) fn is_refusal(error: &ConnectorError) -> bool {
+    matches!(error, ConnectorError::Forbidden(_)) || error.refusal() == Some(RefusalCause::Other)
+}
 
 /// Describes what a check has found.
 pub(super) fn describe(verified: &Verified) -> String {
@@ -64,6 +78,23 @@ impl Integrity {
             None => {}
         }
         Ok(verified)
+    }
+
+    /// The same for a copy that counts already. It counts no longer if a daemon that answers keeps failing to read it.
+    pub(super) async fn check_held(&self, pin: &Pin, reading: &Reading) -> Result<Option<Verified>, ConnectorError> {
+        let mut attempts = 0;
+        loop {
+            let error = match self.check(pin, reading).await {
+                Err(error) if !error.is_blocked() && !is_refusal(&error) && self.connector.id().await.is_ok() => error,
+                checked => return checked,
+            };
+            attempts += 1;
+            if attempts == ATTEMPTS_MAX {
+                self.note_damage(&[pin.cid], &format!("it cannot be read: {error}"));
+                return Err(error);
+            }
+            sleep(&*self.clock, RETRY_AFTER).await;
+        }
     }
 
     async fn read_copy(&self, pin: &Pin, reading: &Reading) -> Result<Option<Verified>, ConnectorError> {

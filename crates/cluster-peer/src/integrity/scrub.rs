@@ -2,16 +2,15 @@
 //! stored, so a pass continues after a restart, with the pin that it was reading.
 
 use super::Integrity;
-use super::damage::Reading;
+use super::damage::{RETRY_AFTER, Reading, is_refusal};
 use crate::first_pinset;
 use crate::known_damage::UNTRACED;
 use async_trait::async_trait;
 use cluster_component::PAGE_MAX;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::Pace;
-use cluster_component::errors::{ClusterError, ConnectorError, TrackerError};
+use cluster_component::errors::{ClusterError, TrackerError};
 use cluster_component::ports::{Clock, sleep};
-use cluster_component::refusal::RefusalCause;
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_component::worker::{Step, Worker};
@@ -36,12 +35,6 @@ const SAVE_EVERY: Duration = Duration::from_secs(5);
 
 /// The wall clock is read again after this time, because it can be set.
 const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
-
-/// The wait after an error of the daemon or of the datastore.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
-
-/// A copy counts as damaged after this many checks have failed although the daemon answers.
-const ATTEMPTS_MAX: u32 = 3;
 
 /// Shorter pauses are added to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -263,23 +256,16 @@ impl Integrity {
             return Ok(None);
         }
         pace(COPY_BYTES).await;
-        let mut attempts = 0;
         // A page can take days, so the pin is read again.
         while let Some(pin) = self.pin_with_copy(&listed.cid).await? {
-            let error = match self.check(&pin, reading).await {
+            match self.check_held(&pin, reading).await {
                 Ok(verified) => return Ok(verified.map(|verified| verified.bytes)),
                 // Its bytes can be good, and no repair would change the answer.
                 Err(error) if error.is_blocked() => break,
                 // That is no damage either. The pass continues here when the daemon allows it.
                 Err(error) if is_refusal(&error) => return Err(error.into()),
-                Err(error) => error,
-            };
-            attempts += u32::from(self.connector.id().await.is_ok());
-            if attempts == ATTEMPTS_MAX {
-                self.note_damage(&[pin.cid], &format!("it cannot be read: {error}"));
-                break;
+                Err(_) => sleep(&*self.clock, RETRY_AFTER).await,
             }
-            sleep(&*self.clock, RETRY_AFTER).await;
         }
         Ok(None)
     }
@@ -305,11 +291,6 @@ impl Integrity {
         };
         Ok(has_copy.then_some(pin))
     }
-}
-
-/// Whether a request was turned away, also by a proxy, before the daemon has tried to read.
-fn is_refusal(error: &ConnectorError) -> bool {
-    matches!(error, ConnectorError::Forbidden(_)) || error.refusal() == Some(RefusalCause::Other)
 }
 
 /// Runs a pass whenever one is due.

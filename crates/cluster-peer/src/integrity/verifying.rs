@@ -157,7 +157,7 @@ impl Integrity {
         let report = |result, bytes, error| Some((self.report(Some(cid), result, bytes, error), 0));
         if let Some(pin) = self.pin_with_copy(&cid).await? {
             let _turn = self.verifying.acquire().await;
-            return Ok(match self.check(&pin, &reading).await {
+            return Ok(match self.check_held(&pin, &reading).await {
                 Ok(Some(found)) if found.is_whole() => report(CheckResult::Whole, found.bytes, String::new()),
                 // A kept copy is not repaired. Without a mark, it was given up meanwhile.
                 Ok(Some(found)) if !self.index()?.is_own(&pin) => match self.is_marked(&cid)? {

@@ -312,6 +312,18 @@ async fn verify_reports_each_copy_and_the_end_of_its_repair() {
 }
 
 #[tokio::test]
+async fn a_copy_that_verify_cannot_read_counts_no_longer() {
+    let (world, _) = holding(1).await;
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    world.daemon.world().uncheckable.insert(cid(0), ConnectorError::Unavailable("no response".into()));
+
+    tokio::join!(tracker.verify(Vec::new()).expect("supported").collect::<Vec<_>>(), pass(&world, 20));
+
+    assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+}
+
+#[tokio::test]
 async fn a_verify_that_is_cut_off_by_a_stop_ends_with_an_error() {
     let (world, _) = holding(1).await;
     let (tracker, tasks) = world.start(on_disk).await;
