@@ -579,6 +579,11 @@ impl IpfsConnector for Embedded {
     }
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
+        if self.node.store.is_stuck() {
+            return Ok(vec![format!(
+                "{NOT_KNOWN} which copies are whole: a call to the disk of its folder hangs (check the disk)"
+            )]);
+        }
         let looked = self.node.look_for_losses().await;
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
         warnings.extend(looked.err().map(|error| format!("{NOT_KNOWN} whether all segments are there: {error}")));

@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The deadline for reads and writes, in seconds. A sleeping disk starts within it.
 const QUICK_SECS: u32 = 20;
@@ -24,9 +24,13 @@ const IDLE_MAX: usize = 16;
 /// Takes jobs. It ends when this is dropped.
 type Thread = Sender<Box<dyn FnOnce() + Send>>;
 
-/// Makes the calls to one disk. By default they have no deadline: that is for the node's own folder.
+/// Makes the calls to one disk. By default a late one is only reported: that is for the node's own folder.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Calls(Option<Arc<Threads>>);
+pub(crate) struct Calls {
+    threads: Option<Arc<Threads>>,
+    /// Without threads: when each running call should have returned.
+    due: Arc<Mutex<Vec<Instant>>>,
+}
 
 #[derive(Debug, Default)]
 struct Threads {
@@ -39,7 +43,12 @@ struct Threads {
 
 impl Calls {
     pub(crate) fn with_deadlines() -> Self {
-        Self(Some(Arc::default()))
+        Self { threads: Some(Arc::default()), ..Self::default() }
+    }
+
+    /// Whether a caller still waits for a call that has missed its deadline.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.due.lock().iter().any(|due| *due <= Instant::now())
     }
 
     /// Makes a call that moves little data.
@@ -93,7 +102,7 @@ impl Calls {
 
     /// Acts as after a call that has missed its deadline, and that returns when the result is dropped.
     pub(super) fn hang(&self) -> Option<Arc<()>> {
-        let threads = self.0.as_ref()?;
+        let threads = self.threads.as_ref()?;
         // Without a receiver, files are closed in place.
         *threads.hung.lock() = Some(mpsc::channel().0);
         Some(Arc::clone(&threads.late))
@@ -101,7 +110,7 @@ impl Calls {
 
     /// Allows calls again, unless one still hangs. Returns whether they are allowed.
     pub(super) fn resume(&self) -> bool {
-        self.0.as_ref().is_none_or(|threads| {
+        self.threads.as_ref().is_none_or(|threads| {
             let mut hung = threads.hung.lock();
             hung.take_if(|_| Arc::strong_count(&threads.late) == 1);
             hung.is_none()
@@ -113,8 +122,16 @@ impl Calls {
         secs: u32,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        match &self.0 {
-            None => call(),
+        match &self.threads {
+            None => {
+                let due = Instant::now() + Duration::from_secs(secs.into());
+                self.due.lock().push(due);
+                let result = call();
+                let mut all = self.due.lock();
+                let at = all.iter().position(|other| *other == due).expect("only this call removes it");
+                all.swap_remove(at);
+                result
+            }
             Some(threads) if threads.is_hung() => Err(no_answer()),
             Some(threads) => threads.run(secs, call),
         }
@@ -122,7 +139,7 @@ impl Calls {
 
     /// Closing a file can hang too. At a disk that hangs, it happens when that ends.
     fn close(&self, file: Arc<File>) {
-        let Some(threads) = &self.0 else { return };
+        let Some(threads) = &self.threads else { return };
         let hung = threads.hung.lock().clone();
         let close = move || {
             drop(file);
@@ -196,7 +213,7 @@ impl DiskFile {
 
     /// The file itself, if its disk has no deadlines. Calls to it can borrow their data.
     pub(super) fn direct(&self) -> Option<&File> {
-        self.file.as_deref().filter(|_| self.calls.0.is_none())
+        self.file.as_deref().filter(|_| self.calls.threads.is_none())
     }
 
     /// As [`Calls::quick`].
@@ -260,10 +277,21 @@ mod tests {
 
         drop(release);
         let (tx, has_returned) = mpsc::channel();
-        let hung = calls.0.as_ref().and_then(|threads| threads.hung.lock().clone()).expect("one hangs");
+        let hung = calls.threads.as_ref().and_then(|threads| threads.hung.lock().clone()).expect("one hangs");
         hung.send(Box::new(move || tx.send(()).expect("awaited"))).expect("it runs");
         has_returned.recv().expect("it runs");
         assert!(calls.resume());
         assert_eq!(kind(calls.quick(|| Ok(3))), Ok(3));
+    }
+
+    #[test]
+    fn a_call_without_a_deadline_is_reported_while_it_is_late() {
+        let calls = Calls::default();
+        let is_overdue_within = |secs| {
+            let same = calls.clone();
+            calls.within(secs, move || Ok(same.is_overdue())).expect("it returns")
+        };
+
+        assert_eq!([is_overdue_within(3600), is_overdue_within(0), calls.is_overdue()], [false, true, false]);
     }
 }

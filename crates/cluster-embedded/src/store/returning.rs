@@ -23,6 +23,11 @@ impl Blockstore {
         self.disks.all.iter().find(|disk| disk.is_lost()).map(|disk| disk.name().to_string())
     }
 
+    /// Whether a call to the node's own folder hangs.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.disks.all[0].calls.is_overdue()
+    }
+
     /// See [`Embedded::hang_disks`](crate::Embedded::hang_disks).
     pub(crate) fn hang_disks(&self) -> impl Send + use<> {
         Vec::from_iter(self.disks.all.iter().filter_map(|disk| disk.calls.hang()))
