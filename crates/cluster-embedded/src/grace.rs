@@ -56,7 +56,7 @@ impl Node {
         let moves = || self.own.wanted.as_ref().is_some_and(|wanted| matches!(wanted.pinset.contains(root), Ok(true)));
         if self.own.wanted.is_none() && self.own.unpin_grace.get().is_zero()
             || self.config.gc_watermark == 0
-            || self.store.size(root)?.is_none()
+            || !self.store.knows(root)?
             || moves()
         {
             return Ok(());

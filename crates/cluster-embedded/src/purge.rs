@@ -31,7 +31,7 @@ impl Node {
         roots(&mut |root| {
             let (root, depth) = match root {
                 _ if purged.kept_by.len() == Purged::KEEPERS_MAX => return Ok(()),
-                Root::Pinned(cid, depth) | Root::Wanted(cid, depth) | Root::Spared(cid, depth) => (cid, depth),
+                Root::Pinned(cid, depth) | Root::Wanted(cid, depth) => (cid, depth),
                 Root::Single(cid) => (cid, Some(0)),
             };
             self.each_stored(Walk::to_depth(root, depth), |cid| {

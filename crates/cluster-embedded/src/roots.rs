@@ -57,9 +57,8 @@ impl Node {
             node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
             remove(node, &|root| {
                 node.roots(&given_up, root)?;
-                spared.iter().try_for_each(|cid| root(Root::Wanted(**cid, None)))?;
                 // After the pins, since a root gets its grace before it loses its pin.
-                node.in_grace(graces)?.iter().try_for_each(|cid| root(Root::Spared(**cid, None)))
+                node.in_grace(graces)?.iter().chain(&spared).try_for_each(|cid| root(Root::Wanted(**cid, None)))
             })
         };
         self.blocking(work).await

@@ -21,8 +21,6 @@ pub enum Root {
     Pinned(Cid, Option<u32>),
     /// The stored part of the DAG. If a block with links is damaged, the collection fails.
     Wanted(Cid, Option<u32>),
-    /// The part of the DAG that can be reached through readable blocks. Nothing needs it.
-    Spared(Cid, Option<u32>),
     /// One block.
     Single(Cid),
 }
@@ -188,13 +186,14 @@ impl Blockstore {
         // lists. They are followed after the pins: no block is followed twice, and below a pin none may be missing.
         let brought = self.leases.lock().roots();
         roots(&mut |root| kept.add(root))?;
+        brought.into_iter().try_for_each(|root| kept.add(Root::Wanted(root, None)))?;
         kept.must_be_complete()?;
-        brought.into_iter().try_for_each(|root| kept.add(Root::Spared(root, None)))?;
         self.check_no_disk_is_lost()?;
         let result = sweep(&kept.live.blocks, &mut kept.swept)?;
         // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
         let followed = roots(&mut |root| kept.add(root.as_far_as_stored()));
-        if let Err(error) = followed.and_then(|()| self.check_no_disk_is_lost()) {
+        if let Err(error) = followed.and_then(|()| kept.must_be_complete()).and_then(|()| self.check_no_disk_is_lost())
+        {
             self.index.put(&kept.swept)?;
             return Err(error);
         }
@@ -263,10 +262,10 @@ impl Blockstore {
 }
 
 impl Root {
-    /// The same root, but missing blocks are not an error.
+    /// The same root, but blocks that were never stored are not an error.
     fn as_far_as_stored(self) -> Self {
         match self {
-            Self::Pinned(cid, depth) | Self::Wanted(cid, depth) => Self::Spared(cid, depth),
+            Self::Pinned(cid, depth) => Self::Wanted(cid, depth),
             root => root,
         }
     }
@@ -296,7 +295,7 @@ impl Kept<'_> {
                 }
             }
             Root::Pinned(cid, depth) => self.follow(root, cid, depth)?,
-            Root::Wanted(cid, depth) | Root::Spared(cid, depth) => {
+            Root::Wanted(cid, depth) => {
                 if self.present(&cid)?.is_some() || self.store.knows(&cid)? {
                     self.follow(root, cid, depth)?;
                 } else {
@@ -307,7 +306,7 @@ impl Kept<'_> {
         Ok(())
     }
 
-    /// Fails if a pinned root is incomplete.
+    /// Fails if not all blocks below a root are known.
     fn must_be_complete(&self) -> Result<(), BlockError> {
         let Some((root, block)) = self.incomplete.first_key_value() else { return Ok(()) };
         let others = match self.incomplete.len() - 1 {
@@ -315,9 +314,9 @@ impl Kept<'_> {
             others => format!(" The same is true for {others} more."),
         };
         let text = format!(
-            "nothing was removed: block {block} of {root} is missing, so the blocks below it are unknown. Its pin is \
-             retried automatically; if no peer has the block, unpin {root}. If it has no pin and the block is lost for good, \
-             run `ipfs-cluster-service embedded rebuild`.{others}"
+            "nothing was removed: block {block} of {root} is missing, so the blocks below it are unknown. Pins are \
+             repaired automatically. If the block is lost for good, unpin the content that needs it, and run `ipfs-cluster-ctl \
+             ipfs gc`. If that fails too, run `ipfs-cluster-service embedded rebuild`.{others}"
         );
         Err(BlockError::Incomplete(self.incomplete.keys().copied().collect(), text))
     }

@@ -84,7 +84,13 @@ impl Blockstore {
         // Another caller's sync may include the copies, and fail. Then the index refers to this segment again, and the
         // lease reports the failure.
         let lease = self.lease();
-        let mut scan = self.disks.with_file(number, Scan::open).map_err(refused)?;
+        let mut scan = match self.disks.with_file(number, Scan::open) {
+            // It is shorter than its header, as after a failed write, so it has no blocks.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return self.check_segment(number).map(|()| None);
+            }
+            scan => scan.map_err(refused)?,
+        };
         let mut copy = Copy::default();
         while let Some(record) = scan.next_good().map_err(refused)? {
             let offset = scan.offset() - record.bytes.len() as u64;

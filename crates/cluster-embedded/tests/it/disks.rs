@@ -556,7 +556,8 @@ async fn the_rows_of_the_last_segment_are_checked_if_the_own_folder_is_in_anothe
     let made = reopen_with(config, folder, store);
     until_all_are_back(&made).await;
 
-    assert_eq!(made.node.has_block(&block(0).cid).await, Ok(false));
+    let has_block = made.node.has_block(&block(0).cid).await;
+    assert!(has_block.is_err_and(|error| error.to_string().contains("counts as missing")));
 }
 
 #[tokio::test]

@@ -207,7 +207,7 @@ async fn a_collection_succeeds_after_an_incomplete_pin_is_repaired() {
     segment.write_all_at(&[0xff], last).expect("damaged");
 
     let refused = node.repo_gc().await.expect_err("a block is missing");
-    assert!(refused.to_string().contains(&format!("pinned {root}")), "{refused}");
+    assert!(refused.to_string().contains(&format!("of {root} is missing")), "{refused}");
     // It is not unpinned either: before this is given to other peers, they must have it.
     assert_eq!(node.pin_ls_cid(&recursive(root)).await, Ok(IpfsPinStatus::Unknown));
 
@@ -215,6 +215,25 @@ async fn a_collection_succeeds_after_an_incomplete_pin_is_repaired() {
     node.pin(&recursive(root), None).await.expect("pinned again");
     assert_eq!(node.pin_ls_cid(&recursive(root)).await, Ok(IpfsPinStatus::Recursive));
     assert_eq!(node.repo_gc().await, Ok(Vec::new()));
+}
+
+#[tokio::test]
+async fn the_blocks_below_an_unreadable_root_stay_during_its_grace() {
+    let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None };
+    let Made { node, folder, .. } = node_with(EmbeddedConfig::default(), None, Some(wanted));
+    let (root, blocks) = file(&bytes(24, 20_000));
+    put(&node, &blocks).await;
+    node.pin_stored(&recursive(root)).await.expect("kept");
+    let segment = folder.path().join("segments/00000000.seg");
+    let good = std::fs::read(&segment).expect("read");
+    // The root is the last block.
+    std::fs::write(&segment, [&good[..good.len() - 1], &[0xff]].concat()).expect("damaged");
+
+    node.repo_gc().await.expect_err("its links are unknown");
+
+    std::fs::write(&segment, good).expect("mended");
+    assert_eq!(read(&node, root).await, bytes(24, 20_000));
 }
 
 /// One damaged block must not cause all pinned blocks to be read every ten seconds.
