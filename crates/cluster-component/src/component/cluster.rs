@@ -125,6 +125,11 @@ pub trait Copies: Send + Sync + 'static {
         Ok(false)
     }
 
+    /// Has the holders of a pin and of its shards check their copies in the background, because a download has failed. By default it does nothing.
+    async fn doubt_copies(&self, _root: Cid) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// Begins an upload or a restore of sharded content.
     fn hold_parts(&self) -> PartsHold;
 

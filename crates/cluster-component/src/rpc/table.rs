@@ -327,6 +327,8 @@ rpc_table! {
         Closed unary PinSharded (ShardedOrder) -> Vec<PinOf> = |c, order| c.copies.pin_sharded(order);
         /// The pins of the shards of a root.
         Closed unary Shards (CidOf) -> Vec<PinOf> = for pins |_c, root| pins.shards(root);
+        /// Has the holders of a pin check their copies, because a download has failed.
+        Closed unary DoubtCopies (CidOf) -> () = for _pins |c, root| c.copies.doubt_copies(root);
         /// Resolves a path, and pins the CID that it resolves to.
         Closed unary PinPath ((String, PinOptions)) -> PinOf = for pins |_c, (path, options)| pins.pin_path(&path, options);
         /// Records that the caller has pinned the CID of a path.

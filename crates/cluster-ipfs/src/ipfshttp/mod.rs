@@ -482,11 +482,11 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
-        self.daemon.call(&format!("block/get?arg={cid}&offline=true"), self.timeout()).await
+        self.get_block(*cid, "&offline=true").await
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
-        self.daemon.call(&format!("block/get?arg={cid}"), self.timeout()).await
+        self.get_block(*cid, "").await
     }
 }
 

@@ -160,13 +160,27 @@ impl IpfsHttp {
     /// Reads a block without the network. Whoever meets a bad one has all copies checked. Only the caller knows whether one
     /// that is missing should be there.
     pub(super) async fn stored(&self, cid: Cid) -> Result<Stored, ConnectorError> {
-        let stored = self.read_block(cid).await?;
+        self.read_block(cid).await.inspect(|stored| self.note_read(cid, stored))
+    }
+
+    /// Reads a block for a client or another peer. That notices damage too.
+    pub(super) async fn get_block(&self, cid: Cid, arguments: &str) -> Result<Bytes, ConnectorError> {
+        let answer = self.daemon.call(&format!("block/get?arg={cid}{arguments}"), self.timeout()).await;
+        match answer.as_ref().map_err(ConnectorError::refusal) {
+            Ok(data) => self.note_read(cid, &Stored::of(&cid, data.clone())),
+            // The error can be that of a fetch.
+            Err(Some(RefusalCause::Failed | RefusalCause::WrongHash)) => drop(self.stored(cid).await),
+            Err(_) => {}
+        }
+        answer
+    }
+
+    fn note_read(&self, cid: Cid, stored: &Stored) {
         match stored {
             Stored::Good(_) | Stored::Unchecked(_) => self.damaged_blocks.remove(&cid),
             Stored::Corrupt | Stored::Unreadable(_) if self.damaged_blocks.insert(&cid) => self.report_damaged_blocks(),
             _ => {}
         }
-        Ok(stored)
     }
 
     async fn read_block(&self, cid: Cid) -> Result<Stored, ConnectorError> {

@@ -3,6 +3,7 @@
 
 use super::follow::Source;
 use super::{MainCluster, VERSION, pin};
+use crate::census::{Question, all_of};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::{
@@ -246,6 +247,14 @@ impl Copies for MainCluster {
     fn pins_without_copy(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
         let pages = async move { MainCluster::pins_without_copy(&self).await };
         Box::pin(futures::TryFutureExt::try_flatten_stream(pages))
+    }
+
+    async fn doubt_copies(&self, root: Cid) -> Result<(), ClusterError> {
+        let shards = self.shards_of(root).await.unwrap_or_default();
+        let cids = Vec::from_iter(shards.iter().map(|shard| shard.cid).chain([root]));
+        // Always the same occasion, so that downloads which keep failing do not keep the holders reading.
+        self.census.take(Question::Confirm(0), all_of(&self.roster.present().await?, &cids)).await;
+        Ok(())
     }
 
     async fn allocate_bytes(&self, pin: Pin, bytes: u64) -> Result<Vec<PeerId>, ClusterError> {

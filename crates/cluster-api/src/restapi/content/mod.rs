@@ -112,7 +112,7 @@ async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened,
         .hold(&api.downloads)
         .await
         .map_err(|busy| answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string()))?;
-    let reader = content_of(api).await.map_err(|error| answer::failure(&error))?;
+    let reader = content_of(api, root).await.map_err(|error| answer::failure(&error))?;
     let names: Vec<&str> = path.segments().skip(2).collect();
     let cid = reader.resolve(&root, &names.join("/")).await.map_err(refusal)?.cid;
     let kind = kind_of(&*reader, &cid).await.map_err(refusal)?;
@@ -120,10 +120,10 @@ async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened,
 }
 
 /// The content of the IPFS connector, for one request.
-async fn content_of(api: &RestApi) -> Result<Arc<dyn Content>, RpcError> {
+async fn content_of(api: &RestApi, root: Cid) -> Result<Arc<dyn Content>, RpcError> {
     Ok(match api.rpc.call::<IPFSConnector::Content>(Target::Local, ()).await? {
         Some(own) => own.within(WAIT_MAX),
-        None => Arc::new(BlockReader::new(api.rpc.clone(), WAIT_MAX)),
+        None => Arc::new(BlockReader::new(api.rpc.clone(), root, WAIT_MAX)),
     })
 }
 

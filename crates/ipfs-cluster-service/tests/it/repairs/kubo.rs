@@ -44,6 +44,22 @@ fn proc_a_damaged_block_of_a_kubo_shows_at_all_pins_that_share_it() {
 }
 
 #[test]
+fn proc_damage_that_a_download_meets_at_a_kubo_shows_in_the_status() {
+    let rot = |file: &std::path::Path| fs::write(file, "rot");
+    let unreadable = |file: &std::path::Path| fs::remove_file(file).and_then(|()| fs::create_dir(file));
+    for harm in [rot, unreadable] {
+        let Some(kubo) = RealKubo::start("none") else { return };
+        let (_place, peer) = peer_of(&kubo, "720h");
+        let cid = pin(&peer, &kubo, &["--raw-leaves"], &tree::bytes(1, 600_000));
+        harm(&kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf"))).expect("harmed");
+
+        assert_ne!(peer.ctl(&["cat", &cid]).code, 0);
+
+        until_damaged(&peer, &cid);
+    }
+}
+
+#[test]
 fn proc_damage_that_aborts_the_collection_of_a_kubo_shows_in_the_status() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (_place, peer) = peer_of(&kubo, "720h");
