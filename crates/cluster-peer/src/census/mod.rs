@@ -42,6 +42,11 @@ pub enum Question {
     Confirm(u64),
 }
 
+impl Question {
+    /// Downloads that keep failing share one check, and no other question shares it.
+    pub(crate) const AFTER_DOWNLOAD: Self = Self::Confirm(u64::MAX);
+}
+
 /// Asks the peers for their copies.
 #[derive(Clone)]
 #[allow(missing_debug_implementations)] // Its fields are trait objects that need not implement `Debug`.

@@ -252,8 +252,7 @@ impl Copies for MainCluster {
     async fn doubt_copies(&self, root: Cid) -> Result<(), ClusterError> {
         let shards = self.shards_of(root).await.unwrap_or_default();
         let cids = Vec::from_iter(shards.iter().map(|shard| shard.cid).chain([root]));
-        // Always the same occasion, so that downloads which keep failing do not keep the holders reading.
-        self.census.take(Question::Confirm(0), all_of(&self.roster.present().await?, &cids)).await;
+        self.census.take(Question::AFTER_DOWNLOAD, all_of(&self.roster.present().await?, &cids)).await;
         Ok(())
     }
 

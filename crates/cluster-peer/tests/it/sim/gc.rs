@@ -80,6 +80,23 @@ fn sim_a_root_that_cannot_be_read_holds_up_collections_and_drains_while_its_pin_
 }
 
 #[test]
+fn a_failed_download_has_a_copy_read_again_that_was_confirmed_for_a_move() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let cid = cluster.pin_at(0, 1, cluster.id(0)).cid;
+    cluster.run(10);
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(120);
+    assert!(cluster.peers[0].daemon.holds(&cid).is_none());
+    cluster.peers[1].daemon.corrupt(cid);
+    let reads = || cluster.peers[1].daemon.world().calls.iter().filter(|call| call.starts_with("verify")).count();
+    let before = reads();
+
+    cluster.ask(0, move |c| async move { c.doubt_copies(cid).await }).expect("asked");
+
+    assert!(reads() > before);
+}
+
+#[test]
 fn a_collection_keeps_a_moved_pin_and_the_trash_while_a_holder_searches_for_damage() {
     let cluster = Cluster::of(2, &setup(1, 1));
     let former = cluster.id(0);
