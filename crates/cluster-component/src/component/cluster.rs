@@ -201,11 +201,11 @@ pub trait Reports: Send + Sync + 'static {
         self.check_ready()
     }
 
-    /// As [`check_ready`](Self::check_ready), and clients would not take a lack of the pinset for an empty one.
+    /// As [`check_ready`](Self::check_ready), changes can be stored, and clients would not take a lack of the pinset for an empty one.
     ///
     /// # Errors
     /// The text says what the peer is waiting for.
-    fn check_serving(&self) -> Result<(), ClusterError> {
+    async fn check_serving(&self) -> Result<(), ClusterError> {
         self.check_ready()
     }
 

@@ -241,7 +241,7 @@ rpc_table! {
         /// The same, and this peer has the whole pinset as far as it can know. The reference does not have it.
         Closed unary HasPinset (()) -> () = |c, ()| async move { c.reports.check_pinset() };
         /// Whether a load balancer can send clients to this peer. The reference does not have it.
-        Closed unary Serves (()) -> () = |c, ()| async move { c.reports.check_serving() };
+        Closed unary Serves (()) -> () = |c, ()| c.reports.check_serving();
         /// Waits for the changes that this peer has missed.
         Closed unary CatchUp (()) -> () = for _pins |c, ()| c.reports.catch_up();
         /// Gets the changes of the asking member, and returns whether this peer has them. The reference does not have it.

@@ -363,7 +363,11 @@ impl Reports for MainCluster {
         Ok(())
     }
 
-    fn check_serving(&self) -> Result<(), ClusterError> {
+    async fn check_serving(&self) -> Result<(), ClusterError> {
+        // Anybody can ask, so the answers of this time share a sync.
+        const WRITE_AGE: std::time::Duration = std::time::Duration::from_secs(1);
+        // First, because a raft peer with a full disk also has no leader.
+        self.health.check_stores_changes(WRITE_AGE).await?;
         self.check_ready()?;
         self.check_has_any_pinset()
     }

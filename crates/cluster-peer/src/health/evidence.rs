@@ -45,13 +45,10 @@ impl Health {
     pub(crate) async fn own_problems(&self, readiness: Result<(), ClusterError>, workers: &Workers) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut add = |kind, text: String| problems.push(Problem::new(kind, text));
-        if let Err(error) = readiness {
+        if let Err(error) = self.check_stores_changes(Duration::ZERO).await {
+            add(ProblemKind::NotReady, error.to_string());
+        } else if let Err(error) = readiness {
             add(ProblemKind::NotReady, format!("this peer is not ready: {error}"));
-        } else if let Err(error) = self.try_datastore().await {
-            add(
-                ProblemKind::NotReady,
-                format!("this peer cannot store changes: {error} (check the disk of its folder)"),
-            );
         }
         let behind = self.consensus.behind();
         if behind > BEHIND_MAX {
@@ -73,16 +70,29 @@ impl Health {
         problems
     }
 
-    /// Makes a durable write. A disk that hangs holds one thread, however often this is called.
-    async fn try_datastore(&self) -> Result<(), ClusterError> {
+    /// Fails unless a durable write succeeds now, or one has that began less than `age` ago.
+    pub(crate) async fn check_stores_changes(&self, age: Duration) -> Result<(), ClusterError> {
+        self.try_datastore(age).await.map_err(|error| {
+            ClusterError::Invalid(format!("this peer cannot store changes: {error} (check the disk of its folder)"))
+        })
+    }
+
+    /// A disk that hangs holds one thread, however often this is called.
+    async fn try_datastore(&self, age: Duration) -> Result<(), ClusterError> {
         let store = Arc::clone(&self.store);
+        let called_at = self.clock.now().mono;
         let probe = async {
-            let turn = Arc::clone(&self.probing).lock_owned().await;
+            let mut written_at = Arc::clone(&self.written_at).lock_owned().await;
+            if written_at.is_some_and(|at| at + age > called_at) {
+                return Some(Ok(()));
+            }
+            let begun = self.clock.now().mono;
             let write = move || {
-                let _turn = turn;
                 let mut batch = Batch::new();
                 batch.delete(Table::Peer, PROBE);
-                store.write(batch).and_then(|()| store.sync())
+                let written = store.write(batch).and_then(|()| store.sync());
+                *written_at = written.is_ok().then_some(begun);
+                written
             };
             SharedBlocking::default().run(write).await
         };

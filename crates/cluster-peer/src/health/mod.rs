@@ -51,8 +51,8 @@ pub(crate) struct Health {
     monitor: Arc<dyn PeerMonitor>,
     clock: Arc<dyn Clock>,
     repairs: Mutex<Repairs>,
-    /// Held while the datastore is tried.
-    probing: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the datastore is tried. The value is the beginning of the last attempt, if that has succeeded.
+    written_at: Arc<tokio::sync::Mutex<Option<Duration>>>,
 }
 
 /// The pace at which missing copies are made.
@@ -87,7 +87,7 @@ impl Health {
             monitor: Arc::clone(&parts.monitor),
             clock: Arc::clone(&parts.clock),
             repairs: Mutex::default(),
-            probing: Arc::default(),
+            written_at: Arc::default(),
         }
     }
 

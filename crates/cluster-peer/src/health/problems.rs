@@ -100,7 +100,10 @@ impl Health {
                  docs/operations/recovery.md"
             }
         };
-        format!("{} has a different pinset than this peer: {advice}", self.roster.title(peer))
+        format!(
+            "{} has a different pinset than this peer: if both can store changes, {advice}",
+            self.roster.title(peer)
+        )
     }
 
     /// Whether this peer has no pins since a cleanup.

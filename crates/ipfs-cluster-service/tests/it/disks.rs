@@ -1,5 +1,6 @@
 //! Peers whose disks are full, fail, are slow or flip bits.
 
+use crate::limits::{response, send};
 use crate::peer::{DEADLINE, Peer, READY, init_with, service};
 use crate::pins::{cid, named};
 use crate::place::Place;
@@ -47,8 +48,15 @@ async fn proc_a_peer_with_a_full_or_failing_disk_serves_reads_names_the_fault_an
                 .output_in_time()
                 .expect("it runs");
             assert!(String::from_utf8_lossy(&export.stdout).contains(&cid(0).to_string()), "{consensus}: {export:?}");
+            let readiness = || response(send(&peer.api, "GET /health/ready", "", 0));
+            // A write that has succeeded counts for a second.
+            let deadline = Instant::now() + DEADLINE;
+            let is_last = |answer: &String| answer.contains(cause) || Instant::now() > deadline;
+            let unready = std::iter::repeat_with(readiness).find(is_last).expect("it has no end");
+            assert!(unready.contains(" 503 ") && unready.contains(cause), "{consensus}: {unready}");
             disk.set(None);
             pin_until(&peer, number, DEADLINE).await;
+            assert!(readiness().contains(" 204 "), "{consensus}");
         }
 
         peer.kill();

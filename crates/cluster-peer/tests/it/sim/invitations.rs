@@ -172,7 +172,7 @@ fn a_peer_that_most_members_do_not_trust_takes_no_pin_but_is_ready() {
     let cluster = strict(1);
 
     assert!(!takes_pin(&cluster, 2));
-    assert_eq!(cluster.ask(2, |c| async move { c.check_serving() }), Ok(()));
+    assert_eq!(cluster.ask(2, |c| async move { c.check_serving().await }), Ok(()));
     assert!(takes_pin(&cluster, 0));
 }
 
