@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
-use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcErrorKind, Target};
+use cluster_component::rpc::{IPFSConnector, Rpc, RpcErrorKind, Target};
 use cluster_types::Cid;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -27,8 +27,6 @@ type Fetched = Result<Bytes, ConnectorError>;
 
 pub(super) struct Blocks {
     rpc: Rpc,
-    /// The pin that is read, until its holders have been asked to check their copies.
-    root: Arc<Mutex<Option<Cid>>>,
     /// How long a block can take.
     wait: Duration,
     /// The root of a file or directory is read several times in a row.
@@ -38,15 +36,14 @@ pub(super) struct Blocks {
 }
 
 impl Blocks {
-    pub(super) fn new(rpc: Rpc, root: Cid, wait: Duration) -> Self {
-        Self { rpc, root: Arc::new(Some(root).into()), wait, last: Mutex::default(), inlined: Mutex::default() }
+    pub(super) fn new(rpc: Rpc, wait: Duration) -> Self {
+        Self { rpc, wait, last: Mutex::default(), inlined: Mutex::default() }
     }
 
     /// The same blocks for a reader that waits at most this long.
     pub(super) fn within(&self, wait: Duration) -> Self {
         Self {
             rpc: self.rpc.clone(),
-            root: Arc::clone(&self.root),
             wait: wait.min(self.wait),
             last: Mutex::default(),
             inlined: self.inlined.lock().clone().into(),
@@ -62,7 +59,7 @@ impl Blocks {
             (Some((last, block)), _) if last == cid => return Ok(block),
             (_, Some(block)) => block,
             _ if dag::is_inline(&cid) => Bytes::copy_from_slice(cid.hash().digest()),
-            _ => verified(cid, self.fetch(cid).await.inspect_err(|error| self.doubt_copies(error))?).await?,
+            _ => verified(cid, self.fetch(cid).await?).await?,
         };
         self.remember(cid, &block);
         Ok(block)
@@ -75,14 +72,6 @@ impl Blocks {
             Ok(Err(error)) if error.kind == RpcErrorKind::Blocked => Err(ConnectorError::Blocked(error.message)),
             Ok(Err(error)) => Err(ConnectorError::Unavailable(text(&error.message))),
             Err(_) => Err(ConnectorError::Stalled(text(&format!("no peer sent it within {} s", self.wait.as_secs())))),
-        }
-    }
-
-    /// A Kubo does not notice that it lacks a block of a pin, or sends a damaged one to another daemon.
-    fn doubt_copies(&self, error: &ConnectorError) {
-        if let Some(root) = self.root.lock().take_if(|_| !error.is_blocked()) {
-            let rpc = self.rpc.clone();
-            tokio::spawn(async move { rpc.call::<Cluster::DoubtCopies>(Target::Local, root).await });
         }
     }
 

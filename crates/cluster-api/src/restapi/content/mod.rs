@@ -17,7 +17,7 @@ use cluster_component::PAGE_MAX;
 use cluster_component::content::{Content, ContentEntry, ContentKind, read_exact};
 use cluster_component::errors::ConnectorError;
 use cluster_component::memory::scaled;
-use cluster_component::rpc::{Cluster, IPFSConnector, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_http::archive::{self, Limits, PackError};
 use cluster_http::server::{Ending, Slots, chunked};
 use cluster_types::{Cid, GoDuration, IpfsPath};
@@ -51,14 +51,15 @@ pub(super) async fn download(api: &RestApi, path: &str, request: &ApiRequest) ->
         "tar" => true,
         _ => return Err(bad_request("invalid format value: use tar, or leave it out for the bytes of a file")),
     };
-    let Opened { reader, name, cid, kind } = open(api, path, request).await?;
+    let Opened { reader, copies, name, cid, kind } = open(api, path, request).await?;
     let (mut response, name) = match kind {
         ContentKind::Data => return Err(bad_request(format!("{path} is not a file or a directory"))),
         _ if is_tar => {
             let packed = archive::pack(&reader, name.clone(), cid, TAR_LIMITS).await;
-            (cut_on_error(packed.map_err(|error| tar_refusal(&error))?), name + ".tar")
+            let packed = packed.inspect_err(|error| copies.note_packing(error)).map_err(|error| tar_refusal(&error))?;
+            (cut_on_error(packed.inspect_err(move |error| copies.note_packing(error))), name + ".tar")
         }
-        ContentKind::File(size) => (file(reader, cid, size, request).await?, name),
+        ContentKind::File(size) => (file(reader, copies, cid, size, request).await?, name),
         ContentKind::Directory | ContentKind::Symlink(_) => {
             let kind = type_name(&kind);
             return Err(bad_request(format!("{path} is a {kind}: use format=tar, or `ipfs-cluster-ctl get`")));
@@ -71,13 +72,14 @@ pub(super) async fn download(api: &RestApi, path: &str, request: &ApiRequest) ->
 
 /// Responds with the entries of a directory. Anything else is listed as its only entry.
 pub(super) async fn list(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Answer, Answer> {
-    let Opened { reader, name, cid, kind } = open(api, path, request).await?;
+    let Opened { reader, copies, name, cid, kind } = open(api, path, request).await?;
     let lines = if kind == ContentKind::Directory {
         let entries = Arc::clone(&reader).list(cid).map_ok(|page| stream::iter(page).map(Ok)).try_flatten();
         entries.map_ok(move |entry| describe(Arc::clone(&reader), entry)).try_buffered(ENTRIES_AT_ONCE).boxed()
     } else {
         stream::iter([Ok(Line::new(ContentEntry { name, raw_name: None, cid, size: 0 }, &kind))]).boxed()
     };
+    let lines = lines.inspect_err(move |error| copies.note(error));
     let mut pages = lines.ready_chunks(PAGE_MAX).map(Result::<Vec<Line>, ConnectorError>::from_iter).fuse();
     let first = match pages.next().await {
         Some(Err(error)) => return Err(refusal(error)),
@@ -90,10 +92,36 @@ pub(super) async fn list(api: &RestApi, path: &str, request: &ApiRequest) -> Res
 /// The content at the end of a path.
 struct Opened {
     reader: Arc<dyn Content>,
+    copies: Copies,
     /// The last segment of the path.
     name: String,
     cid: Cid,
     kind: ContentKind,
+}
+
+/// The copies of the pin that is read. A Kubo does not notice that it lacks a block of a pin, or sends a damaged one to
+/// another daemon.
+struct Copies {
+    rpc: Rpc,
+    root: Cid,
+}
+
+impl Copies {
+    /// Has the holders check them if this error is that of a block.
+    fn note(&self, error: &ConnectorError) {
+        use ConnectorError::{Blocked, Forbidden, Invalid, MissingLink};
+        if !matches!(error, MissingLink { .. } | Blocked(_) | Invalid(_) | Forbidden(_)) {
+            let rpc = self.rpc.clone();
+            let root = self.root;
+            tokio::spawn(async move { rpc.call::<Cluster::DoubtCopies>(Target::Local, root).await });
+        }
+    }
+
+    fn note_packing(&self, error: &PackError) {
+        if let PackError::Unreadable(_, cause) = error {
+            self.note(cause);
+        }
+    }
 }
 
 /// Resolves a path whose root is in the pinset.
@@ -112,18 +140,23 @@ async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened,
         .hold(&api.downloads)
         .await
         .map_err(|busy| answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string()))?;
-    let reader = content_of(api, root).await.map_err(|error| answer::failure(&error))?;
+    let reader = content_of(api).await.map_err(|error| answer::failure(&error))?;
     let names: Vec<&str> = path.segments().skip(2).collect();
-    let cid = reader.resolve(&root, &names.join("/")).await.map_err(refusal)?.cid;
-    let kind = kind_of(&*reader, &cid).await.map_err(refusal)?;
-    Ok(Opened { reader, name: path.segments().last().unwrap_or_default().to_owned(), cid, kind })
+    let copies = Copies { rpc: api.rpc.clone(), root };
+    let failed = |error| {
+        copies.note(&error);
+        refusal(error)
+    };
+    let cid = reader.resolve(&root, &names.join("/")).await.map_err(failed)?.cid;
+    let kind = kind_of(&*reader, &cid).await.map_err(failed)?;
+    Ok(Opened { reader, copies, name: path.segments().last().unwrap_or_default().to_owned(), cid, kind })
 }
 
 /// The content of the IPFS connector, for one request.
-async fn content_of(api: &RestApi, root: Cid) -> Result<Arc<dyn Content>, RpcError> {
+async fn content_of(api: &RestApi) -> Result<Arc<dyn Content>, RpcError> {
     Ok(match api.rpc.call::<IPFSConnector::Content>(Target::Local, ()).await? {
         Some(own) => own.within(WAIT_MAX),
-        None => Arc::new(BlockReader::new(api.rpc.clone(), root, WAIT_MAX)),
+        None => Arc::new(BlockReader::new(api.rpc.clone(), WAIT_MAX)),
     })
 }
 
@@ -136,7 +169,13 @@ async fn kind_of(reader: &dyn Content, cid: &Cid) -> Result<ContentKind, Connect
     }
 }
 
-async fn file(reader: Arc<dyn Content>, cid: Cid, size: u64, request: &ApiRequest) -> Result<Answer, Answer> {
+async fn file(
+    reader: Arc<dyn Content>,
+    copies: Copies,
+    cid: Cid,
+    size: u64,
+    request: &ApiRequest,
+) -> Result<Answer, Answer> {
     let tag = format!("\"{cid}\"");
     let part = headers::range(&request.headers, &tag, size);
     if part.as_ref().is_some_and(|part| part.is_empty()) {
@@ -146,7 +185,7 @@ async fn file(reader: Arc<dyn Content>, cid: Cid, size: u64, request: &ApiReques
         return Err(refusal);
     }
     let range = part.clone().unwrap_or(0..size);
-    let mut bytes = read_exact(reader, cid, range.clone()).fuse();
+    let mut bytes = read_exact(reader, cid, range.clone()).inspect_err(move |error| copies.note(error)).fuse();
     // An error before the first byte gets a status and a message.
     let head = bytes.try_next().await.map_err(refusal)?;
     let mut response = cut_on_error(stream::iter(head.map(Ok)).chain(bytes));

@@ -22,8 +22,8 @@ pub(super) struct BlockReader {
 
 impl BlockReader {
     /// It waits this long for each block.
-    pub(super) fn new(rpc: Rpc, root: Cid, wait: GoDuration) -> Self {
-        Self { blocks: Arc::new(Blocks::new(rpc, root, wait.get())) }
+    pub(super) fn new(rpc: Rpc, wait: GoDuration) -> Self {
+        Self { blocks: Arc::new(Blocks::new(rpc, wait.get())) }
     }
 }
 

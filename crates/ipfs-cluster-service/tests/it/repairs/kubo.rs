@@ -60,6 +60,31 @@ fn proc_damage_that_a_download_meets_at_a_kubo_shows_in_the_status() {
 }
 
 #[test]
+fn proc_a_download_that_fails_at_an_embedded_node_shows_the_damage_at_a_kubo() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let holder = Place::new(&[], "127.0.0.1");
+    holder.configure(&[], |file| {
+        talkative(file);
+        file["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = json!(kubo.api());
+    });
+    let other = Place::new(&["--embedded"], "127.0.0.1");
+    other.configure(std::slice::from_ref(&holder.address), |file| {
+        talkative(file);
+        file["ipfs_connector"]["embedded"]["ipfs_request_timeout"] = json!("2s");
+    });
+    let peers = [holder.start(), other.start()];
+    can_choose(&peers[1], 2);
+    let cid = kubo.add(&["--raw-leaves"], &tree::bytes(1, 600_000)).to_string();
+    let run = peers[1].ctl(&["pin", "add", "--wait", "--replication=1", "--allocations", &holder.id, &cid]);
+    assert_eq!(run.code, 0, "{run:?}");
+    fs::write(kubo.file_of(kubo.ask(&["refs", &cid]).lines().next().expect("a leaf")), "rot").expect("written");
+
+    assert_ne!(peers[1].ctl(&["cat", &cid]).code, 0);
+
+    until_damaged(&peers[0], &cid);
+}
+
+#[test]
 fn proc_damage_that_aborts_the_collection_of_a_kubo_shows_in_the_status() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (_place, peer) = peer_of(&kubo, "720h");
