@@ -6,6 +6,7 @@ use super::error::BlockError;
 use super::index::Index;
 use super::log::sync_folder;
 use super::open::{COPY, write_again};
+use super::reader::SKIPPED;
 use super::{Blockstore, lock, segment};
 use std::collections::BTreeMap;
 use std::io;
@@ -90,6 +91,7 @@ impl Blockstore {
         })?;
         sync_folder(disk)?;
         if !is_whole {
+            tracing::error!(segment = %from.display(), "{SKIPPED}");
             self.suspect_all()?;
         }
         lock(&self.log).set_place(number, target);

@@ -9,7 +9,7 @@ use super::group::Group;
 use super::index::Index;
 use super::lease::Leases;
 use super::log::{Log, sync_folder};
-use super::reader::Reader;
+use super::reader::{Reader, SKIPPED};
 use super::room::Limits;
 use super::segment::{Location, MAGIC, Scan, number_of, path};
 use super::{Blockstore, emptying, generation, lock};
@@ -278,6 +278,9 @@ fn recover(
             }
         }
         index.put(&std::mem::take(&mut rows))?;
+        if scan.has_gaps() {
+            tracing::error!(segment = %path.display(), "{SKIPPED}");
+        }
         if let Some(at) = scan.skipped {
             tracing::error!(segment = %path.display(), at, "a segment of blocks is damaged: check the disk");
             damaged.insert(number, at);

@@ -16,6 +16,10 @@ const PAGE: u64 = 4 << 10;
 /// After so many bad pages of a file, each read that fails is skipped as a whole. A bad page can take the device seconds.
 const BAD_PAGES_MAX: u32 = 256;
 
+/// The log line about a file with gaps.
+pub(super) const SKIPPED: &str = "skipped the parts of a segment that cannot be read: if its disk reads again and blocks are missing, \
+                                  stop the peer, and run `ipfs-cluster-service embedded rebuild`";
+
 pub(super) struct Reader {
     file: DiskFile,
     offset: u64,
