@@ -512,17 +512,11 @@ impl IpfsConnector for Embedded {
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         let cid = **cid;
-        let look_up = move |node: &Node| {
-            if node.store.look_up(&cid)?.is_some() {
-                return Ok(true);
-            }
-            match node.store.lost_disk() {
-                Some(disk) => {
-                    Err(BlockError::Busy(format!("the block {cid} can be on the disk {disk}, which cannot be used")))
-                }
-                None if node.store.knows(&cid)? => Err(BlockError::Damaged(cid)),
-                None => Ok(false),
-            }
+        let look_up = move |node: &Node| match node.store.has(&cid) {
+            Ok(true) => Ok(true),
+            has => node.store.lost_disk().map_or(has, |disk| {
+                Err(BlockError::Busy(format!("the block {cid} can be on the disk {disk}, which cannot be used")))
+            }),
         };
         self.node.blocking(look_up).await
     }
@@ -533,6 +527,9 @@ impl IpfsConnector for Embedded {
 
     async fn block_to_hand_over(&self, cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
         let cid = *cid;
+        if self.node.own.denied.allows(&cid) {
+            return Ok(None);
+        }
         self.node.blocking(move |node| node.store.get(&cid)).await
     }
 

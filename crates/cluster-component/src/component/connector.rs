@@ -149,7 +149,8 @@ pub trait IpfsConnector: Component {
         Err(ConnectorError::Invalid("its IPFS connector cannot purge: run `ipfs-cluster-ctl ipfs gc`".into()))
     }
 
-    /// A stored block, also if a denylist has it. It is only for the peers that take over from this one. By default none.
+    /// A stored block that a denylist of this peer has. It is only for the peers that take over from this one, and deny it too.
+    /// By default none.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -166,7 +167,7 @@ pub trait IpfsConnector: Component {
     /// Whether the daemon stores this block, pinned or not. Nothing is fetched. The default knows of no blocks.
     ///
     /// # Errors
-    /// When the daemon cannot be asked, or knows that it cannot read the block now.
+    /// When the daemon cannot be asked, or cannot read the block now. [`ConnectorError::Refused`] if it stores a damaged one.
     async fn has_block(&self, _cid: &Cid) -> Result<bool, ConnectorError> {
         Ok(false)
     }

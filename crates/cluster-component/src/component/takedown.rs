@@ -18,6 +18,6 @@ pub trait Takedown: Send + Sync + 'static {
     /// A denied block, from a member that drains. Its pins move with all their blocks, because a rule can be a mistake.
     async fn take_over_block(&self, cid: Cid) -> Option<Bytes>;
 
-    /// A stored block, while this peer drains. Otherwise no bytes.
+    /// A stored block that this peer denies, while it drains. Otherwise no bytes.
     async fn hand_over_block(&self, cid: Cid) -> Result<Bytes, ClusterError>;
 }

@@ -375,6 +375,14 @@ impl Blockstore {
         }
     }
 
+    /// Whether a block is stored. One that is known to be damaged is an error.
+    pub(crate) fn has(&self, cid: &Cid) -> Result<bool, BlockError> {
+        match self.row(cid.hash())? {
+            Some(location) if location.is_damaged() && own(cid).is_none() => Err(BlockError::Damaged(*cid)),
+            row => Ok(row.is_some() || own(cid).is_some()),
+        }
+    }
+
     /// Whether a block is stored, also if it cannot be read now: its sector or its file can come back.
     pub(crate) fn knows(&self, cid: &Cid) -> Result<bool, BlockError> {
         Ok(own(cid).is_some() || self.row(cid.hash())?.is_some())

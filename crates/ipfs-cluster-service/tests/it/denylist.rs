@@ -110,6 +110,22 @@ fn proc_a_drain_moves_denied_content_which_stays_denied() {
     assert!(get(&peers[1], &format!("/ipfs/{cid}")) == content);
 }
 
+#[test]
+fn proc_a_drain_does_not_move_content_that_is_served_to_a_peer_that_denies_it() {
+    let (places, mut peers) = cluster(&[&service, &service], |_| {});
+    let cid = add_at(&peers[0], &places[..1], b"content");
+    peers[1].stop();
+    let lists = places[1].path().join("denylists");
+    std::fs::create_dir_all(&lists).expect("made");
+    std::fs::write(lists.join("own.deny"), format!("/ipfs/{cid}\n")).expect("written");
+    let _again = peers[1].again();
+
+    assert_eq!(peers[0].ctl(&["peers", "drain", "--detach", &places[0].id]).code, 0);
+
+    until(&peers[0], &["status", &cid], |status| status.contains("PIN_ERROR") && status.contains("own.deny"));
+    assert_eq!(status(&peers[0], &cid), "200");
+}
+
 fn has_bytes(place: &Place, bytes: &[u8]) -> bool {
     let files = std::fs::read_dir(place.path().join("embedded/segments")).expect("listed").flatten();
     files.flat_map(|file| std::fs::read(file.path())).any(|file| file.windows(bytes.len()).any(|part| part == bytes))
