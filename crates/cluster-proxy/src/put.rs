@@ -70,7 +70,7 @@ pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), Strin
     [cluster_types::json::to_go_json(&Imported { root: Some(root) }), vec![b'\n']].concat().into()
 }
 
-/// An existing pin keeps its name and its other options, but no longer expires. The request of another owner is not enough: they can remove it.
+/// An existing pin keeps its name and its other options, except for its expiry. The request of another owner is not enough: they can remove it.
 async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<Pin, RpcError> {
     rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
     let requests = rpc.call::<Cluster::Requests>(Target::Local, cid).await?;

@@ -36,7 +36,7 @@ impl Editions {
         Self(found.iter().map(|edition| (edition.key, Known::of(edition))).collect())
     }
 
-    /// Takes the records of a lookup, or none of them. It then forgets the keys through which the name no longer leads.
+    /// Remembers the records of a lookup, and forgets the keys that the lookup has not passed. After an error, it has taken none of the records.
     ///
     /// # Errors
     /// If one has another value than the latest one, and is not known to be later.

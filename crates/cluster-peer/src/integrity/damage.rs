@@ -80,7 +80,7 @@ impl Integrity {
         Ok(verified)
     }
 
-    /// The same for a copy that counts already. It counts no longer if a daemon that answers keeps failing to read it.
+    /// The same for a copy that counts already. If the daemon answers, but keeps failing to read the copy, it is marked as damaged.
     pub(super) async fn check_held(&self, pin: &Pin, reading: &Reading) -> Result<Option<Verified>, ConnectorError> {
         let mut attempts = 0;
         loop {
