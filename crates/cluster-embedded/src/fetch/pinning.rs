@@ -109,11 +109,19 @@ impl Node {
     }
 
     /// Continues a walk until enough blocks were visited, or `missing_max` are missing.
-    fn step(&self, mut walk: Walk, since: Position, missing_max: usize) -> Result<Step, ConnectorError> {
+    fn step(
+        &self,
+        (root, max_depth): (Cid, i32),
+        mut walk: Walk,
+        since: Position,
+        missing_max: usize,
+    ) -> Result<Step, ConnectorError> {
         let (mut checker, mut done, mut missing) = (self.store.checker(), PinProgress::default(), Vec::new());
         for _ in 0..STEP_BLOCKS {
             let Some(cid) = walk.next() else { break };
-            if let Err(denied) = self.own.denied.check(&cid) {
+            if let Err(denied) = self.own.denied.check(&cid)
+                && !(self.is_repair(&root, max_depth)? && checker.get(&cid)?.is_some())
+            {
                 return Ok(Step { walk, done, missing, denied: Some((cid, denied)) });
             }
             // This also protects the block from a collection that has already begun.
@@ -134,6 +142,11 @@ impl Node {
             }
         }
         Ok(Step { walk, done, missing, denied: None })
+    }
+
+    /// An existing pin stays when a rule denies one of its blocks, so the others must be repaired.
+    fn is_repair(&self, root: &Cid, max_depth: i32) -> Result<bool, BlockError> {
+        Ok(self.pins.get(root)?.is_some_and(|held| held.satisfies(max_depth)))
     }
 
     fn stalled(&self, root: Cid, cid: Cid, span: Duration) -> ConnectorError {
@@ -198,7 +211,8 @@ impl<'a> Pinning<'a> {
         while self.walk.wants().next().is_some() && self.missing.len() + found.len() < WANTS_MAX {
             let walk = std::mem::replace(&mut self.walk, Walk::with_duplicates(*self.pin.cid));
             let (since, room) = (self.since, WANTS_MAX - self.missing.len() - found.len());
-            let step = self.node.blocking(move |node| node.step(walk, since, room)).await?;
+            let root = (self.pin.cid, self.pin.max_depth);
+            let step = self.node.blocking(move |node| node.step(root, walk, since, room)).await?;
             self.walk = step.walk;
             if let Some((cid, denied)) = step.denied {
                 self.take_over(cid, denied).await?;

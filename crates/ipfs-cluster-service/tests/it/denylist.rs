@@ -126,6 +126,24 @@ fn proc_a_drain_does_not_move_content_that_is_served_to_a_peer_that_denies_it() 
     assert_eq!(status(&peers[0], &cid), "200");
 }
 
+#[test]
+fn proc_the_other_blocks_of_a_pin_with_a_denied_one_are_repaired() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let cid = add_at(&peers[0], &places, &content);
+    deny(&peers[0], &["add", &cid]);
+    let segment = places[0].path().join("embedded/segments/00000000.seg");
+    let stored = std::fs::read(&segment).expect("read");
+    let at = stored.windows(64).position(|bytes| bytes == &content[300_000..300_064]).expect("stored");
+    let file = std::fs::OpenOptions::new().write(true).open(segment).expect("opened");
+    std::os::unix::fs::FileExt::write_all_at(&file, b"rot", at as u64).expect("written");
+
+    let run = peers[0].ctl(&["verify", &cid]);
+
+    assert!(run.code == 0 && run.stdout.contains("1 repaired"), "{run:?}");
+    assert_eq!(status(&peers[0], &cid), "410");
+}
+
 fn has_bytes(place: &Place, bytes: &[u8]) -> bool {
     let files = std::fs::read_dir(place.path().join("embedded/segments")).expect("listed").flatten();
     files.flat_map(|file| std::fs::read(file.path())).any(|file| file.windows(bytes.len()).any(|part| part == bytes))
