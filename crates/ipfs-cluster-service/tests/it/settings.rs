@@ -36,3 +36,15 @@ fn proc_settings_reach_the_components_of_another_peer_and_outlast_its_restart() 
     assert!(allows_origin(&alone));
     assert_eq!(alone.ctl(&["config", "get", "scrub_interval"]).stdout, "1s\n");
 }
+
+#[test]
+fn proc_more_copies_than_peers_are_set_with_a_warning() {
+    let (_places, peers) = cluster(&[&service, &service], |_| {});
+    let set =
+        |copies| peers[0].ctl(&["config", "set", "replication_factor_min", copies, "replication_factor_max", "3"]);
+
+    let runs = [set("2"), set("3")].map(|run| (run.code, run.stderr));
+
+    let warning = "warning: new pins need 3 copies, so they fail while the cluster has only 2 peers\n";
+    assert_eq!(runs, [(0, String::new()), (0, warning.to_owned())]);
+}
