@@ -6,6 +6,7 @@ use crate::failure::{Doing, Failure};
 use crate::format::{Progress, Show, human};
 use cluster_cli::terminal;
 use cluster_client::{Client, ClientError};
+use cluster_types::health::{MemberHealth, Presence};
 use cluster_types::{DrainProgress, DrainState, PeerId, PingNotes, PingValue};
 use futures::TryStreamExt;
 use std::io::{IsTerminal, Write};
@@ -215,7 +216,22 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
         }
         _ => eprintln!("{name} is not a member any more"),
     }
+    warn_of_unreached(client, peer, name).await;
     Ok(())
+}
+
+/// Names the crdt members that have missed a removal. With raft, a removed peer cannot change anything.
+async fn warn_of_unreached(client: &Client, removed: &PeerId, name: &str) {
+    let (Ok(health), Ok(state)) = (client.cluster_health().await, client.state_info().await) else { return };
+    let is_unreached = |member: &&MemberHealth| member.state == Presence::Missing && member.peer != Some(*removed);
+    for member in health.peers.iter().filter(|_| state.history.is_some()).filter(is_unreached) {
+        let title =
+            member.peer.filter(|_| member.peername.is_empty()).map_or(member.peername.clone(), |it| it.to_string());
+        eprintln!(
+            "warning: peer {} does not answer, and accepts the changes of {name} until it reaches another member",
+            terminal::harmless(&title)
+        );
+    }
 }
 
 /// Whether no report lists a peer. It must still be removed: a stopped follower without pins is listed only

@@ -108,6 +108,20 @@ fn proc_removing_a_peer_that_nothing_lists_fails_only_if_it_was_never_known() {
     }
 }
 
+#[test]
+fn proc_a_removal_names_the_member_that_has_missed_it() {
+    let places = places(5, hasty);
+    let mut peers: Vec<Peer> = places.iter().map(Place::start).collect();
+    can_choose(&peers[0], 5);
+    peers[3..].iter_mut().for_each(Peer::kill);
+    until(&peers[0], &["health"], |health| health.matches("is missing").count() == 2);
+
+    let removed = peers[0].ctl(&["peers", "rm", &places[4].id]);
+
+    let warnings = Vec::from_iter(removed.stderr.lines().filter(|line| line.contains("accepts the changes of")));
+    assert!(removed.code == 0 && matches!(warnings[..], [line] if line.contains("peer4")), "{removed:?}");
+}
+
 /// The keys of the reference are valid, and make nobody wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn proc_pins_with_batching_are_visible_and_durable_at_once() {
