@@ -3,6 +3,8 @@
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::{self, IsTerminal, Read, Write};
 
+const OF_BYTES: &str = "{bar:30} {decimal_bytes} of {decimal_total_bytes}, {decimal_bytes_per_sec}, {eta} left";
+
 /// A progress bar.
 #[derive(Debug, Clone)]
 pub struct Progress(ProgressBar);
@@ -11,8 +13,7 @@ impl Progress {
     /// A bar for this number of bytes. `wanted` is false if the output is meant for programs; then nothing is shown.
     #[must_use]
     pub fn new(bytes: u64, wanted: bool) -> Self {
-        let template = "{bar:30} {decimal_bytes} of {decimal_total_bytes}, {decimal_bytes_per_sec}, {eta} left";
-        Self::with_template(Some(bytes), template, wanted)
+        Self::with_template(Some(bytes), OF_BYTES, wanted)
     }
 
     /// A bar for this number of items, whose sizes do not matter.
@@ -42,6 +43,16 @@ impl Progress {
             bar.set_style(style);
         }
         Self(bar)
+    }
+
+    /// Turns a counter of bytes into a bar when their total is known. Nobody is asked for it if nothing is shown.
+    pub async fn learn_total(&self, bytes: impl Future<Output = Option<u64>>) {
+        if !self.0.is_hidden()
+            && let Some((bytes, style)) = bytes.await.zip(ProgressStyle::with_template(OF_BYTES).ok())
+        {
+            self.0.set_length(bytes);
+            self.0.set_style(style);
+        }
     }
 
     /// Advances the position.

@@ -41,6 +41,10 @@ pub(super) async fn get(context: &Context, args: Get) -> Result<(), Failure> {
     let progress = Progress::without_end();
     let tar = progress.watch(Blocking(Handle::current(), StreamReader::new(pieces.map_err(io::Error::other))));
     let mut saving = tokio::task::spawn_blocking(move || save(tar, &target, args.force));
+    let measuring = async {
+        progress.learn_total(declared_bytes(context, &path)).await;
+        std::future::pending().await
+    };
     // A download that has ended counts. An interrupted one removes its files.
     let saved = tokio::select! {
         biased;
@@ -49,6 +53,7 @@ pub(super) async fn get(context: &Context, args: Get) -> Result<(), Failure> {
             interrupt.abort();
             saving.await
         }
+        never = measuring => never,
     };
     progress.done();
     let size = saved.doing(doing)?.map_err(failed)?;
@@ -57,6 +62,12 @@ pub(super) async fn get(context: &Context, args: Get) -> Result<(), Failure> {
         _ => println!("saved {} ({})", harmless(&shown), human::bytes(size)),
     }
     Ok(())
+}
+
+/// About the size of a download.
+async fn declared_bytes(context: &Context, path: &str) -> Option<u64> {
+    let entries = context.client.ls(path).await.ok()?;
+    entries.try_fold(0_u64, |sum, entry| std::future::ready(Ok(sum.saturating_add(entry.size)))).await.ok()
 }
 
 /// Where to save. The peer's response has no influence on that.
