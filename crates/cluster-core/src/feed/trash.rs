@@ -9,7 +9,7 @@ use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, T
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{Cid, Owner, Pin, Timestamp};
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 use std::time::Duration;
 
 /// The most entries and bytes of one step: a few milliseconds of work.
@@ -74,7 +74,8 @@ impl Trash {
         Ok(())
     }
 
-    /// Returns the batch that removes the next entries beyond these limits. It is empty if there are none.
+    /// Returns the batch that removes the next entries beyond these limits. It is empty if there are none. `bytes_max` counts
+    /// only for entries whose age is within `retention`.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -82,14 +83,15 @@ impl Trash {
         mut self,
         store: &dyn DatastoreRead,
         now: Timestamp,
-        retention: Duration,
+        retention: Range<Duration>,
         bytes_max: u64,
     ) -> Result<Batch, StoreError> {
         let (before, mut batch) = (self, Batch::new());
         let mut last_gone = None;
         for number in (self.first..self.next).take(STEP) {
             if let Some((removed, bytes)) = read(store, number)? {
-                if self.bytes <= bytes_max && now.saturating_since(removed.removed_at) < retention {
+                let kept_for = if self.bytes <= bytes_max { retention.end } else { retention.start };
+                if now.saturating_since(removed.removed_at) < kept_for {
                     break;
                 }
                 if is_latest(store, &removed)? {

@@ -126,10 +126,11 @@ fn the_trash_has_the_last_removal_of_each_request_until_a_limit_is_reached() {
         assert!(all.iter().filter(|entry| entry.owner == all[0].owner).eq(&list(None, Some(all[0].owner.clone()))));
         assert!(all.iter().filter(|entry| entry.pin.cid == all[0].pin.cid).eq(&list(Some(all[0].pin.cid), None)));
 
-        store.write(trash().trim(&store, now, day, 2_000).unwrap()).unwrap();
+        assert!(trash().trim(&store, now, day..day, 0).unwrap().is_empty(), "seed {seed}");
+        store.write(trash().trim(&store, now, Duration::ZERO..day, 2_000).unwrap()).unwrap();
         let latest = list(None, None);
         assert!((1..all.len()).contains(&latest.len()) && all.starts_with(&latest), "seed {seed}");
-        store.write(trash().trim(&store, now.saturating_add(day), day, u64::MAX).unwrap()).unwrap();
+        store.write(trash().trim(&store, now.saturating_add(day), Duration::ZERO..day, u64::MAX).unwrap()).unwrap();
         assert_eq!(store.page(Table::Feed, Bound::Included(b"t"), 1).unwrap(), [], "seed {seed}");
     }
 }

@@ -56,11 +56,11 @@ impl MainCluster {
     fn just_ended_among(&self, members: &BTreeSet<PeerId>) -> PageStream<Pin, ClusterError> {
         let now = self.parts.clock.now().wall.unix_secs();
         let since = Timestamp::from_unix(now.saturating_sub_unsigned(BATCHED_WITHIN.as_secs()), 0);
-        let own = Arc::clone(&self.feed).removed_pins(move |Removed { removed_at, pin, owner, .. }| {
-            *removed_at >= since && (pin.is_expired(*removed_at) || owner.is_followed())
-        });
-        let others = members.iter().filter(|member| **member != self.parts.rpc.me());
-        let unseen = Vec::from_iter(others.map(|member| Arc::clone(&self.feed).removed_only_at(*member, since)));
+        let others = Vec::from_iter(members.iter().copied().filter(|member| *member != self.parts.rpc.me()));
+        let has_ended =
+            |Removed { removed_at, pin, owner, .. }: &Removed| pin.is_expired(*removed_at) || owner.is_followed();
+        let own = Arc::clone(&self.feed).removed_pins_since(since, others.clone(), has_ended);
+        let unseen = Vec::from_iter(others.iter().map(|member| Arc::clone(&self.feed).removed_only_at(*member, since)));
         let as_pins = |cids: Vec<Cid>| cids.into_iter().map(|cid| Pin::new(cid, PinOptions::default())).collect();
         own.chain(stream::iter(unseen).flatten().map_ok(as_pins)).boxed()
     }

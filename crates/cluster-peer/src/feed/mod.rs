@@ -32,6 +32,7 @@ use cluster_types::store::{Batch, Datastore, StoreError};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -140,12 +141,10 @@ impl Feed {
         if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
     }
 
-    /// Next to a peer of the reference, collections need the latest removals.
-    fn removals_kept(&self) -> Duration {
-        match self.trash_retention() {
-            short if short < BATCHED_WITHIN && self.roster.has_bridged_members() => BATCHED_WITHIN,
-            retention => retention,
-        }
+    /// For how long a removal stays in any case, and at most. Next to a peer of the reference, collections need the latest ones.
+    fn removals_kept(&self) -> Range<Duration> {
+        let least = if self.roster.has_bridged_members() { BATCHED_WITHIN } else { Duration::ZERO };
+        least..self.trash_retention().max(least)
     }
 
     fn log(&self) -> Log {
@@ -193,7 +192,7 @@ impl Feed {
         let of_users = taken.entries.iter().filter(|entry| entry.owner.user_name().is_some());
         self.ledger.count(of_users.filter_map(|entry| Some((entry.cid?, Size::default()))))?;
         let mut batch = Batch::new();
-        let has_trash = !self.removals_kept().is_zero();
+        let has_trash = !self.removals_kept().end.is_zero();
         let is_unrecorded =
             |entry: &Entry| entry.kind == EventKind::PinsetReplaced || !has_trash && !entry.removed.is_empty();
         if taken.entries.iter().any(is_unrecorded) {

@@ -57,22 +57,59 @@ impl Feed {
         self: Arc<Self>,
         is_chosen: impl Fn(&Removed) -> bool + Send + 'static,
     ) -> PageStream<Cid, ClusterError> {
-        self.removed_pins(is_chosen).map_ok(|pins| pins.iter().map(|pin| pin.cid).collect()).boxed()
+        let cids = move |page: Vec<Removed>| page.into_iter().filter(&is_chosen).map(|it| it.pin.cid).collect();
+        self.entries(TrashQuery::default()).map_ok(cids).boxed()
     }
 
-    /// The same, as pins.
-    pub(crate) fn removed_pins(
+    /// The pins of the entries since a time that are chosen as this peer has them, or as one of these other members does: a merge
+    /// brings a removal without the changes before it.
+    pub(crate) fn removed_pins_since(
         self: Arc<Self>,
-        is_chosen: impl Fn(&Removed) -> bool + Send + 'static,
+        since: Timestamp,
+        members: Vec<PeerId>,
+        is_chosen: fn(&Removed) -> bool,
     ) -> PageStream<Pin, ClusterError> {
-        let pages = stream::try_unfold((self, TrashQuery::default()), |(this, mut query)| async move {
+        let mut query = TrashQuery::default();
+        query.since = Some(since);
+        let pages = Arc::clone(&self).entries(query);
+        let choose = move |page: Vec<Removed>| {
+            let this = Arc::clone(&self);
+            let members = members.clone();
+            async move {
+                let (mut chosen, rest): (Vec<_>, Vec<_>) = page.into_iter().partition(is_chosen);
+                let asked = members.iter().filter(|_| !rest.is_empty());
+                let answers = try_join_all(asked.map(|member| this.terms_at(*member, &rest))).await?;
+                let is_chosen_by_any = |at: usize| {
+                    let mut seen = answers.iter().filter_map(|answer| answer.get(at)?.as_ref());
+                    seen.any(|theirs| theirs.removed_at >= since && is_chosen(theirs))
+                };
+                chosen.extend(rest.into_iter().enumerate().filter(|(at, _)| is_chosen_by_any(*at)).map(|(_, it)| it));
+                Ok(chosen.into_iter().map(|removed| removed.pin).collect())
+            }
+        };
+        pages.and_then(choose).boxed()
+    }
+
+    fn entries(self: Arc<Self>, query: TrashQuery) -> PageStream<Removed, ClusterError> {
+        let pages = stream::try_unfold((self, query), |(this, mut query)| async move {
             if query.before.is_none() {
                 this.catch_up().await?;
             }
             let page = blocking(|| Trash::load(&*this.store)?.find(&*this.store, &mut query))?;
             Ok(page.map(|page| (page, (this, query))))
         });
-        pages.map_ok(move |page| page.into_iter().filter(&is_chosen).map(|removed| removed.pin).collect()).boxed()
+        pages.boxed()
+    }
+
+    /// How a member has seen the requests of these entries end. Earlier versions list none.
+    async fn terms_at(&self, member: PeerId, entries: &[Removed]) -> Result<Vec<Option<Removed>>, ClusterError> {
+        let asked = Vec::from_iter(entries.iter().map(|removed| (removed.pin.cid, removed.owner.clone())));
+        let asking = self.rpc.call::<Accounts::RemovedTerms>(Target::Peer(member), asked);
+        match in_time(&*self.clock, ANSWERED_WITHIN, asking).await {
+            Some(Ok(terms)) => Ok(terms),
+            Some(Err(error)) if error.is_unknown_call() => Ok(Vec::new()),
+            _ => Err(ClusterError::NotReady(UNLISTED)),
+        }
     }
 
     /// Whether the trash has every removal of the last day. That is the usual `unpin_grace`.
@@ -126,11 +163,9 @@ impl Feed {
     /// the most that a member which answers has seen. An expiry that has passed stays, because a restore drops it.
     async fn with_missed_changes(&self, mut page: Vec<Removed>) -> Result<Vec<Removed>, ClusterError> {
         let members = self.other_members().await?;
-        let asked = Vec::from_iter(page.iter().map(|removed| (removed.pin.cid, removed.owner.clone())));
-        let ask = |peer| self.rpc.call::<Accounts::RemovedTerms>(Target::Peer(peer), asked.clone());
-        let answers = join_all(members.into_iter().map(|peer| in_time(&*self.clock, ANSWERED_WITHIN, ask(peer)))).await;
+        let answers = join_all(members.into_iter().map(|member| self.terms_at(member, &page))).await;
         let now = self.clock.now().wall;
-        for theirs in answers.into_iter().flatten().flatten() {
+        for theirs in answers.into_iter().flatten() {
             for (removed, seen) in page.iter_mut().zip(theirs) {
                 let Some(Removed { pin: mut seen, .. }) = seen.filter(|seen| !is_earlier(seen, removed)) else {
                     continue;

@@ -260,6 +260,7 @@ fn proc_an_expired_pin_is_not_collected_while_a_peer_of_the_reference_can_have_i
     place.configure(std::slice::from_ref(&first.address), |file| {
         talkative(file);
         file["cluster"]["trash_retention"] = "0s".into(); // As at a follower.
+        file["cluster"]["trash_bytes"] = 0.into();
     });
     let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
     let peer = place.start();
