@@ -43,6 +43,7 @@ pub mod repository;
 pub mod run;
 pub mod source;
 pub mod state;
+mod switch;
 mod unblocking;
 mod wiring;
 

@@ -7,6 +7,7 @@ use crate::generation::{self, Generation};
 use crate::import::Checked;
 pub use crate::import::overrides::Overrides;
 use crate::ports::{SystemClock, SystemEntropy};
+use crate::switch::Switch;
 use cluster_component::component::State;
 use cluster_component::config::Settings;
 use cluster_component::errors::StateError;
@@ -80,6 +81,7 @@ pub struct Offline {
     /// The state of raft. `None`: the consensus is crdt.
     raft: Option<RaftState>,
     generation: Option<Generation>,
+    switch: Switch,
 }
 
 /// The state of a peer whose consensus is raft.
@@ -120,7 +122,7 @@ impl Offline {
             Ok(RaftState { state, backups: (folder.path().to_owned(), keep) })
         });
         let generation = Generation::of(configuration, folder, Arc::clone(&store) as _);
-        Ok(Self { raft: raft.transpose()?, generation, store })
+        Ok(Self { raft: raft.transpose()?, generation, store, switch: Switch::of(configuration) })
     }
 
     fn store(&self) -> Arc<dyn Datastore> {
@@ -352,17 +354,8 @@ impl Offline {
             None => Pinset::stored(Arc::new(ReplicaState::new(self.store()))),
             Some(raft) => self.readable_pinset(raft),
         };
-        let records = pinset.records().unwrap_or_default().into_iter().filter_map(|entry| match entry {
-            StateEntry::Record(key, value) => Some((key, value)),
-            _ => None,
-        });
-        let replacements = Replacements::read(&records.collect());
-        let mut pins = pinset.pins().map_while(Result::ok).fuse();
-        if let Err(error) = former::remember(&*self.store, &mut pins, &replacements, next_second) {
-            tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
-        }
-        forget_statuses(&*self.store)?;
-        self.store.write(derived::close())
+        self.switch.follow(&self.store())?;
+        forget(&*self.store, Some(&pinset))
     }
 
     /// Whether the pinset was removed, and the peer has had no garbage collection with a new one.
@@ -442,22 +435,20 @@ pub(crate) fn admit_raft_start(store: &dyn Datastore, joins: bool) -> Result<boo
     Ok(joins)
 }
 
-/// This row, in the table `CrdtMeta` or `RaftMeta`, says whose pinset the index of the tracker belongs to.
-const TRACKED: &[u8] = b"tracked";
-
-/// Removes the index of the tracker if it belongs to the pinset of the other consensus. That pinset is kept, but this
-/// peer does not read it any more, so everything in it would be unpinned.
-pub(crate) fn keep_only_statuses_of(consensus: Table, store: &dyn Datastore) -> Result<(), StoreError> {
-    let other = if consensus == Table::RaftMeta { Table::CrdtMeta } else { Table::RaftMeta };
-    let mut batch = Batch::new();
-    if store.get(other, TRACKED)?.is_some() {
-        forget_statuses(store)?;
-        batch.delete(other, TRACKED);
+/// Removes what follows from a pinset, and notes what the daemon must keep of it.
+pub(crate) fn forget(store: &dyn Datastore, pinset: Option<&Pinset>) -> Result<(), StoreError> {
+    let records =
+        pinset.and_then(|pinset| pinset.records().ok()).into_iter().flatten().filter_map(|entry| match entry {
+            StateEntry::Record(key, value) => Some((key, value)),
+            _ => None,
+        });
+    let replacements = Replacements::read(&records.collect());
+    let mut pins = pinset.into_iter().flat_map(Pinset::pins).map_while(Result::ok).fuse();
+    if let Err(error) = former::remember(store, &mut pins, &replacements, next_second) {
+        tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
     }
-    if store.get(consensus, TRACKED)?.is_none() {
-        batch.put(consensus, TRACKED, Vec::new());
-    }
-    if batch.is_empty() { Ok(()) } else { store.write(batch).and_then(|()| store.sync()) }
+    forget_statuses(store)?;
+    store.write(derived::close())
 }
 
 /// Removes the index of the tracker. This must be done before the pinset is removed or replaced: the tracker unpins
@@ -488,16 +479,17 @@ mod tests {
     fn the_pinset_of_another_consensus_leaves_nothing_to_unpin() {
         let temp = tempfile::tempdir().expect("temp folder");
         let state = Offline::open(&Configuration::new(), &Folder::new(temp.path())).expect("opened");
-        let start = |consensus| keep_only_statuses_of(consensus, &*state.store).expect("kept");
+        let [crdt, raft] = [None, Some(Default::default())].map(|raft| Configuration { raft, ..Configuration::new() });
+        let start = |configuration| Switch::of(configuration).follow(&state.store()).expect("kept");
 
-        start(Table::CrdtMeta);
+        start(&crdt);
         add_statuses(&state);
-        start(Table::CrdtMeta);
+        start(&crdt);
         assert!(has_statuses(&state), "nothing has changed");
-        start(Table::RaftMeta);
+        start(&raft);
         assert!(!has_statuses(&state));
         add_statuses(&state);
-        start(Table::CrdtMeta);
+        start(&crdt);
         assert!(!has_statuses(&state));
     }
 

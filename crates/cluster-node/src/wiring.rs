@@ -12,7 +12,7 @@ use crate::metered::Metered;
 use crate::network;
 use crate::ports::{SystemClock, SystemEntropy, TokioSpawn};
 use crate::state::admit_raft_start;
-use crate::state::keep_only_statuses_of;
+use crate::switch::Switch;
 use crate::unblocking::UnblockingStore;
 use cluster_api::restapi;
 use cluster_backup::BackupComponent;
@@ -43,7 +43,7 @@ use cluster_peer::pintracker::{self, TrackerComponent};
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::usage::{self, Sizes};
 use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
-use cluster_types::store::{Datastore, Table};
+use cluster_types::store::Datastore;
 use cluster_types::{IpfsId, Multiaddr, PeerId};
 use cluster_webhooks::Webhooks;
 use std::fmt;
@@ -100,12 +100,11 @@ impl Base {
         let host = Arc::new(Host::bind(&options, protocols).await?);
         protect_trusted(configuration, &*host);
         let engine = datastore::open(configuration, folder).map_err(|e| failed("datastore", e))?;
-        let consensus = if configuration.raft.is_some() { Table::RaftMeta } else { Table::CrdtMeta };
         if configuration.raft.is_none() {
             cluster_crdt::offline::convert(&*engine, |bytes| engine.check_room(bytes))
                 .map_err(|e| failed("crdt", e))?;
         }
-        keep_only_statuses_of(consensus, &*engine).map_err(|e| failed("datastore", e))?;
+        Switch::of(configuration).follow(&(Arc::clone(&engine) as _)).map_err(|e| failed("datastore", e))?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let traces = traces(configuration, me)?;
         let tracer = tracer(traces.as_ref(), &clock, &me);

@@ -128,6 +128,11 @@ pub(crate) fn is_held(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreErr
     Ok(store.get(Table::Peer, &[List::Held.prefix(), &cid.sort_key()].concat())?.is_some())
 }
 
+/// Whether one of the lists has a CID.
+pub(crate) fn has(store: &dyn Datastore, cid: &Cid) -> Result<bool, StoreError> {
+    Ok(is_held(store, cid)? || store.get(Table::Peer, &[List::Pinset.prefix(), &cid.sort_key()].concat())?.is_some())
+}
+
 pub(crate) fn replacements(store: &dyn Datastore) -> Result<BTreeSet<(Cid, Cid)>, StoreError> {
     Ok(REPLACED.get(store)?.unwrap_or_default())
 }
@@ -151,6 +156,14 @@ pub fn since(store: &dyn Datastore) -> Result<Option<Timestamp>, StoreError> {
 pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
     first_pinset::LOST_UPDATES.set(store, None)?;
     KEPT.set(store, Some(&Timestamp::ZERO))
+}
+
+/// Call this when the peer begins to use the pinset of the other consensus. It has not kept that one.
+///
+/// # Errors
+/// When the store fails.
+pub fn note_other_pinset(store: &dyn Datastore) -> Result<(), StoreError> {
+    KEPT.set(store, None)
 }
 
 /// Whether the pinset has begun with an import, and no cleanup has followed.

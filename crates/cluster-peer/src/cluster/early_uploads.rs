@@ -12,6 +12,7 @@
 
 use super::MainCluster;
 use crate::census::Tally;
+use crate::former;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -198,6 +199,10 @@ impl MainCluster {
         let (mut held, mut absent) = (Vec::new(), Vec::new());
         blocking(|| {
             for (cid, upload) in rows {
+                // Its pin can have gone with an earlier pinset. Then it stays like the rest of that content.
+                if *upload != RELEASED && !self.state.contains(cid)? && former::has(&*self.parts.store, cid)? {
+                    continue;
+                }
                 if !self.is_allocated_here(cid)? {
                     absent.push(*cid);
                 } else if Duration::from_nanos(now.abs_diff(upload.at)) > TRACKED_WITHIN {

@@ -108,7 +108,7 @@ impl MainCluster {
     async fn pinset_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
         let present = self.roster.present().await?;
         let is_removed = self.health.is_pinset_removed()? && present.len() <= 1;
-        let error = "the pinset can lack pins: it was removed by `state cleanup`";
+        let error = "the pinset can lack pins: it was removed by `state cleanup`, or is that of the other consensus";
         let removed = is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()));
         let compare = async |peer| {
             let differs =

@@ -37,7 +37,9 @@ impl Health {
             let advice = "connect it to the other members, import the pinset, or begin a new one with a pin";
             add(
                 ProblemKind::PinsetRemoved,
-                format!("the pinset of this peer was removed by `state cleanup`: {advice}"),
+                format!(
+                    "the pinset of this peer was removed by `state cleanup`, or is that of the other consensus: {advice}"
+                ),
             );
         }
         let claiming = self.consensus.claimed_by().filter(|peer| peers.iter().all(|member| member.peer != Some(*peer)));

@@ -118,6 +118,30 @@ async fn proc_a_peer_of_the_other_consensus_is_refused_either_way_and_loses_noth
 }
 
 #[test]
+fn proc_a_peer_whose_consensus_is_changed_is_not_ok_and_keeps_its_latest_upload() {
+    for [from, to] in [["crdt", "raft"], ["raft", "crdt"]] {
+        let [place, other] =
+            [from, to].map(|consensus| Place::new(&["--embedded", "--consensus", consensus], "127.0.0.1"));
+        let section = |place: &Place| read(place.path().join("service.json"))["consensus"].clone();
+        let [first, second] = [&place, &other].map(section);
+        let start_with = |section: &Value| {
+            place.configure(&[], |file| file["consensus"] = section.clone());
+            place.start()
+        };
+        let mut peer = start_with(&first);
+        let cid = crate::transfers::add_at(&peer, std::slice::from_ref(&place), b"only copy");
+        peer.stop();
+
+        let mut peer = start_with(&second);
+
+        until(&peer, &["health"], |health| health.contains("that of the other consensus"));
+        assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 0);
+        peer.stop();
+        assert_eq!(crate::embedded::get(&start_with(&first), &format!("/ipfs/{cid}")), b"only copy", "{from}");
+    }
+}
+
+#[test]
 fn proc_a_raft_peer_with_another_secret_suggests_checking_it() {
     let (member, place) = (alone("raft"), alone("raft"));
     edit(&place, |file| file["cluster"]["secret"] = json!("ab".repeat(32)));
