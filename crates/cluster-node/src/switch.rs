@@ -21,7 +21,7 @@ pub(crate) struct Switch {
 
 impl Switch {
     pub(crate) fn of(configuration: &Configuration) -> Self {
-        Self { uses_raft: configuration.raft.is_some(), state: configuration.state.clone() }
+        Self { uses_raft: configuration.raft.is_some(), state: configuration.state }
     }
 
     /// Call this before the pinset is used or replaced. That of the other consensus stays in the store.
