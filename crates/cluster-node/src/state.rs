@@ -65,6 +65,12 @@ pub enum OfflineError {
         "this import would remove the users of the cluster: use --alone, which keeps them, or run state cleanup first (nothing was changed)"
     )]
     HasUsers,
+    /// The pins are those of this consensus, which the configuration no longer names.
+    #[error(
+        "the pins of this peer belong to {0}, which service.json no longer names: put that section `consensus` back. To change \
+         it, run `state export` first, and afterwards `state import`, or `state cleanup` to join others (nothing was changed)"
+    )]
+    OtherConsensus(&'static str),
     /// A pin in the file is invalid.
     #[error("pin {number} of the import is invalid: {reason} (nothing was changed)")]
     Pin {
@@ -183,6 +189,7 @@ impl Offline {
     /// # Errors
     /// When the store cannot be read, or the output cannot be written. A damaged pin fails after all others.
     pub fn export(&self, out: &mut impl Write) -> Result<u64, OfflineError> {
+        self.switch.check(&self.store())?;
         let (mut count, mut line) = (0, Vec::new());
         let pinset = self.pinset()?;
         let names = names_for_export(|prefix| pinset.records_below(prefix));
@@ -238,7 +245,7 @@ impl Offline {
         }
         let was_empty = self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true));
         // An export that failed leaves an empty file. It may have failed because this pinset cannot be read.
-        if checked.count == 0 && !was_empty {
+        if checked.count == 0 && (!was_empty || self.switch.check(&self.store()).is_err()) {
             return Err(OfflineError::Empty);
         }
         self.forget_pinset()?;
@@ -330,6 +337,7 @@ impl Offline {
     /// # Errors
     /// When the store fails.
     pub fn make_room(&self, me: &PeerId) -> Result<(), OfflineError> {
+        self.switch.check(&self.store())?;
         let pinset = self.pinset()?;
         if !pinset.cluster().members.contains(me) {
             return Ok(());
@@ -400,7 +408,7 @@ fn next_second() -> Timestamp {
     next
 }
 
-fn is_about_users(record: &StateEntry) -> bool {
+pub(crate) fn is_about_users(record: &StateEntry) -> bool {
     matches!(record, StateEntry::Record(key, _) if key == HAS_USERS)
 }
 

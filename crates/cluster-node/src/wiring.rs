@@ -104,7 +104,9 @@ impl Base {
             cluster_crdt::offline::convert(&*engine, |bytes| engine.check_room(bytes))
                 .map_err(|e| failed("crdt", e))?;
         }
-        Switch::of(configuration).follow(&(Arc::clone(&engine) as _)).map_err(|e| failed("datastore", e))?;
+        let switch = Switch::of(configuration);
+        switch.check(&(Arc::clone(&engine) as _)).map_err(|e| failed("datastore", e))?;
+        switch.follow(&(Arc::clone(&engine) as _)).map_err(|e| failed("datastore", e))?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let traces = traces(configuration, me)?;
         let tracer = tracer(traces.as_ref(), &clock, &me);

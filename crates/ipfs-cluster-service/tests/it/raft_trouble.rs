@@ -118,26 +118,34 @@ async fn proc_a_peer_of_the_other_consensus_is_refused_either_way_and_loses_noth
 }
 
 #[test]
-fn proc_a_peer_whose_consensus_is_changed_is_not_ok_and_keeps_its_latest_upload() {
+fn proc_a_peer_with_pins_changes_its_consensus_only_by_a_cleanup_or_an_import_and_keeps_its_content() {
     for [from, to] in [["crdt", "raft"], ["raft", "crdt"]] {
         let [place, other] =
             [from, to].map(|consensus| Place::new(&["--embedded", "--consensus", consensus], "127.0.0.1"));
         let section = |place: &Place| read(place.path().join("service.json"))["consensus"].clone();
         let [first, second] = [&place, &other].map(section);
-        let start_with = |section: &Value| {
-            place.configure(&[], |file| file["consensus"] = section.clone());
-            place.start()
-        };
-        let mut peer = start_with(&first);
+        let choose = |section: &Value| place.configure(&[], |file| file["consensus"] = section.clone());
+        choose(&first);
+        let mut peer = place.start();
         let cid = crate::transfers::add_at(&peer, std::slice::from_ref(&place), b"only copy");
         peer.stop();
+        let pins = export(place.path());
 
-        let mut peer = start_with(&second);
+        choose(&second);
 
-        until(&peer, &["health"], |health| health.contains("that of the other consensus"));
+        for refused in [&["daemon"][..], &["state", "export"]] {
+            assert!(ends(place.path(), refused).contains(&format!("belong to {from}")), "{refused:?}");
+        }
+        assert!(!import(place.path(), "").status.success());
+        assert!(state(place.path(), &["cleanup", "--force"]).status.success());
+        let mut peer = place.start();
+        until(&peer, &["health"], |health| health.contains("was removed by `state cleanup`"));
         assert_eq!(peer.ctl(&["ipfs", "gc"]).code, 0);
         peer.stop();
-        assert_eq!(crate::embedded::get(&start_with(&first), &format!("/ipfs/{cid}")), b"only copy", "{from}");
+        assert!(import(place.path(), &pins).status.success());
+        assert_eq!(crate::embedded::get(&place.start(), &format!("/ipfs/{cid}")), b"only copy", "{from}");
+        choose(&first);
+        assert!(ends(place.path(), &["daemon"]).contains(&format!("belong to {to}")));
     }
 }
 
