@@ -158,14 +158,6 @@ pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
     KEPT.set(store, Some(&Timestamp::ZERO))
 }
 
-/// Call this when the peer begins to use the pinset of the other consensus. It has not kept that one.
-///
-/// # Errors
-/// When the store fails.
-pub fn note_other_pinset(store: &dyn Datastore) -> Result<(), StoreError> {
-    KEPT.set(store, None)
-}
-
 /// Whether the pinset has begun with an import, and no cleanup has followed.
 pub(crate) fn is_imported(store: &dyn Datastore) -> Result<bool, StoreError> {
     has_kept(store, Timestamp::ZERO)
@@ -183,9 +175,11 @@ pub fn has_begun(store: &dyn Datastore) -> Result<bool, StoreError> {
     Ok(KEPT.get(store)?.is_some())
 }
 
-/// Whether the peer has had its pinset since before this time, or has imported it.
+/// Whether the peer has had its pinset since before this time, or has imported it. After a cleanup, its pinset can be a new
+/// one until a collection has found that the earlier one is back.
 pub(crate) fn has_kept(store: &dyn Datastore, before: Timestamp) -> Result<bool, StoreError> {
-    Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero() || since < before))
+    let is_proven = since(store)?.is_none();
+    Ok(KEPT.get(store)?.is_some_and(|kept| kept.is_zero() || is_proven && kept < before))
 }
 
 /// The next CIDs of a list after this one. There are none at the end.

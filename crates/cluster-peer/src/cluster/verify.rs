@@ -107,8 +107,8 @@ impl MainCluster {
     /// Each member checks the pins of its own pinset. That says nothing about those that it has lost, or never got.
     async fn pinset_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
         let present = self.roster.present().await?;
-        let is_removed = self.health.is_pinset_removed()? && present.len() <= 1;
-        let error = "the pinset can lack pins: it was removed by `state cleanup`, or is that of the other consensus";
+        let is_removed = self.health.is_pinset_removed()?;
+        let error = "the pinset can lack pins: it was removed by `state cleanup`";
         let removed = is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()));
         let compare = async |peer| {
             let differs =

@@ -32,14 +32,11 @@ impl Health {
             // The members that it knows are those of the past.
             return Ok(vec![Problem::new(ProblemKind::Removed, advice)]);
         }
-        let is_alone = peers.iter().filter(|member| member.state != Presence::Missing).count() <= 1;
-        if is_alone && self.is_pinset_removed()? {
-            let advice = "connect it to the other members, import the pinset, or begin a new one with a pin";
+        if self.is_pinset_removed()? {
+            let advice = "connect it to a member that has it, import the pinset, or begin a new one with a pin";
             add(
                 ProblemKind::PinsetRemoved,
-                format!(
-                    "the pinset of this peer was removed by `state cleanup`, or is that of the other consensus: {advice}"
-                ),
+                format!("the pinset of this peer was removed by `state cleanup`: {advice}"),
             );
         }
         let claiming = self.consensus.claimed_by().filter(|peer| peers.iter().all(|member| member.peer != Some(*peer)));

@@ -80,12 +80,36 @@ fn proc_pins_that_are_restored_after_a_cleanup_do_not_free_the_content_of_the_ot
     cluster.peers[0] = Some(Peer::start_with(cluster.folder(0), &["--bootstrap", &cluster.places[1].address]));
 
     can_choose(cluster.peer(0), 2);
+    until(cluster.peer(0), &["health"], |health| health.contains("was removed by `state cleanup`"));
+    assert_eq!(cluster.peer(0).ctl(&["verify", "--all"]).code, 3);
     cluster.ctl(0, &["pin", "add", "-f", list.to_str().expect("a path")]);
     until(cluster.peer(1), &["health"], |health| health.starts_with("ok") && health.contains("Pins: 1,"));
 
     assert_eq!(cluster.peer(0).ctl(&["ipfs", "gc", "--local"]).stdout.matches("baf").count(), 0);
     cluster.ctl(0, &["pin", "add", "--no-status", &cluster.files[1].cid]);
     cluster.read_everything();
+}
+
+#[test]
+fn proc_a_member_that_has_begun_a_new_pinset_is_no_proof_after_a_cleanup() {
+    let mut cluster = Cluster::empty("crdt", 2);
+    cluster.add(vec![0]);
+    until(cluster.peer(1), &["pin", "ls"], |pins| pins.lines().count() == 1);
+    cluster.stop_all();
+    let clean = |cluster: &Cluster, at| assert!(state(cluster.folder(at), &["cleanup", "--force"]).status.success());
+    clean(&cluster, 1);
+    cluster.restart(1);
+    cluster.ctl(1, &["pin", "add", "--no-status", "bafkqaaa"]);
+    cluster.stop(1);
+    cluster.restart(0);
+    cluster.add(vec![0]);
+    cluster.stop(0);
+    clean(&cluster, 0);
+    cluster.restart(1);
+    cluster.peers[0] = Some(Peer::start_with(cluster.folder(0), &["--bootstrap", &cluster.places[1].address]));
+    until(cluster.peer(0), &["health"], |health| health.starts_with("ok") && health.contains("Pins: 1,"));
+
+    assert_eq!(cluster.peer(0).ctl(&["ipfs", "gc", "--local"]).stdout.matches("baf").count(), 0);
 }
 
 #[test]
