@@ -233,7 +233,9 @@ impl Offline {
         if self.raft.is_none() && !records.is_empty() {
             tracing::warn!(records = records.len(), "skipping the records of a raft backup: only raft imports them");
         }
-        if self.raft.is_some() {
+        // Then what this consensus has is from an earlier time. Its users can have been removed since.
+        let is_switch = self.switch.check(&self.store()).is_err();
+        if self.raft.is_some() && !is_switch {
             // The peer's users are newer than those of a backup. But all members must import the same, and they can
             // have been stopped at different times.
             match self.pinset().ok().and_then(|pinset| pinset.records().ok()).unwrap_or_default() {
@@ -245,11 +247,14 @@ impl Offline {
         }
         let was_empty = self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true));
         // An export that failed leaves an empty file. It may have failed because this pinset cannot be read.
-        if checked.count == 0 && (!was_empty || self.switch.check(&self.store()).is_err()) {
+        if checked.count == 0 && (!was_empty || is_switch) {
             return Err(OfflineError::Empty);
         }
         self.forget_pinset()?;
-        if self.raft.is_none() && was_empty {
+        if self.raft.is_none() && is_switch {
+            offline::clean(&*self.store)?;
+        }
+        if self.raft.is_none() && (was_empty || is_switch) {
             first_pinset::begin(&*self.store)?;
         }
         former::note_import(&*self.store)?;

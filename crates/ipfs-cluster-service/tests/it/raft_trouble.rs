@@ -128,6 +128,7 @@ fn proc_a_peer_with_pins_changes_its_consensus_only_by_a_cleanup_or_an_import_an
         choose(&first);
         let mut peer = place.start();
         let cid = crate::transfers::add_at(&peer, std::slice::from_ref(&place), b"only copy");
+        assert_eq!(peer.ctl(&["config", "set", "trash_retention", "7s"]).code, 0);
         peer.stop();
         let pins = export(place.path());
 
@@ -146,6 +147,12 @@ fn proc_a_peer_with_pins_changes_its_consensus_only_by_a_cleanup_or_an_import_an
         assert_eq!(crate::embedded::get(&place.start(), &format!("/ipfs/{cid}")), b"only copy", "{from}");
         choose(&first);
         assert!(ends(place.path(), &["daemon"]).contains(&format!("belong to {to}")));
+        assert!(import(place.path(), &pins).status.success());
+        assert_eq!(
+            place.start().ctl(&["config", "get", "trash_retention"]).stdout,
+            "168h0m0s\n",
+            "no earlier record returns"
+        );
     }
 }
 
