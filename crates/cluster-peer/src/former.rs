@@ -55,6 +55,10 @@ pub(crate) struct Witnesses {
     pub(crate) members: BTreeSet<String>,
     /// When the daemon last got a pin of it. A member that has begun again since then can lack that pin.
     pub(crate) kept_since: Timestamp,
+    /// What each removed pinset had in the record [`SINCE`](cluster_core::pinset::complete::SINCE). One that began anew has another
+    /// value.
+    #[serde(default)]
+    pub(crate) origins: BTreeSet<Vec<u8>>,
 }
 
 /// Call this before the index of the tracker and the members are removed. `now` is called if there is anything to
@@ -107,6 +111,16 @@ pub fn remember(
     // The pins have the times of other clocks, which can be ahead.
     let after_pins = last_pin.map(|last| last.saturating_add(Duration::from_secs(1)));
     SINCE.set(store, Some(&now().max(after_pins.unwrap_or_default())))
+}
+
+/// Call this after [`remember`], with the value by which that pinset is recognized.
+///
+/// # Errors
+/// When the store fails.
+pub fn note_origin(store: &dyn Datastore, origin: Vec<u8>) -> Result<(), StoreError> {
+    let Some(mut witnesses) = WITNESSES.get(store)? else { return Ok(()) };
+    witnesses.origins.insert(origin);
+    WITNESSES.set(store, Some(&witnesses))
 }
 
 /// Removes the rows of the table `peer`, except those about what the daemon has held.
@@ -175,11 +189,9 @@ pub fn has_begun(store: &dyn Datastore) -> Result<bool, StoreError> {
     Ok(KEPT.get(store)?.is_some())
 }
 
-/// Whether the peer has had its pinset since before this time, or has imported it. After a cleanup, its pinset can be a new
-/// one until a collection has found that the earlier one is back.
+/// Whether the peer has had its pinset since before this time, or has imported it.
 pub(crate) fn has_kept(store: &dyn Datastore, before: Timestamp) -> Result<bool, StoreError> {
-    let is_proven = since(store)?.is_none();
-    Ok(KEPT.get(store)?.is_some_and(|kept| kept.is_zero() || is_proven && kept < before))
+    Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero() || since < before))
 }
 
 /// The next CIDs of a list after this one. There are none at the end.

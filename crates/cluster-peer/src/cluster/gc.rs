@@ -8,7 +8,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::replaced;
+use cluster_core::pinset::{complete, replaced};
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, PinType, RepoGc, Timestamp, TrackerStatus, Waiting};
 use futures::future::join_all;
@@ -193,7 +193,11 @@ impl MainCluster {
         if !self.have_same_pinset(members.clone()).await || !self.is_pinset_back(lost_at).await? {
             return Ok(false);
         }
-        let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
+        // A member can also have begun another pinset. Then only an import at that member counts.
+        let origin = blocking(|| self.state.record(complete::SINCE))?;
+        let is_same = witnesses.origins.iter().all(|earlier| Some(earlier) == origin.as_ref());
+        let before = if is_same { witnesses.kept_since } else { Timestamp::ZERO };
+        let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), before);
         // This peer has kept nothing, unless by an import.
         Ok(self.has_kept(Timestamp::ZERO)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
     }

@@ -94,6 +94,7 @@ fn proc_pins_that_are_restored_after_a_cleanup_do_not_free_the_content_of_the_ot
 fn proc_a_member_that_has_begun_a_new_pinset_is_no_proof_after_a_cleanup() {
     let mut cluster = Cluster::empty("crdt", 2);
     cluster.add(vec![0]);
+    until(cluster.peer(0), &["du"], |largest| largest.contains(&cluster.files[0].cid));
     until(cluster.peer(1), &["pin", "ls"], |pins| pins.lines().count() == 1);
     cluster.stop_all();
     let clean = |cluster: &Cluster, at| assert!(state(cluster.folder(at), &["cleanup", "--force"]).status.success());
