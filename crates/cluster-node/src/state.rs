@@ -13,8 +13,8 @@ use cluster_component::config::Settings;
 use cluster_component::errors::StateError;
 use cluster_component::ports::Clock;
 use cluster_core::crdt::ReplicaError;
-use cluster_core::pinset::derived;
 use cluster_core::pinset::replaced::Replacements;
+use cluster_core::pinset::{complete, derived};
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
@@ -68,7 +68,7 @@ pub enum OfflineError {
     /// The pins are those of this consensus, which the configuration no longer names.
     #[error(
         "the pins of this peer belong to {0}, which service.json no longer names: put that section `consensus` back. To change \
-         it, run `state export` first, and afterwards `state import`, or `state cleanup` to join others (nothing was changed)"
+         it, run `state export`, edit the section, and run `state import`, or `state cleanup` to join others (nothing was changed)"
     )]
     OtherConsensus(&'static str),
     /// A pin in the file is invalid.
@@ -88,6 +88,7 @@ pub struct Offline {
     raft: Option<RaftState>,
     generation: Option<Generation>,
     switch: Switch,
+    folder: PathBuf,
 }
 
 /// The state of a peer whose consensus is raft.
@@ -128,7 +129,13 @@ impl Offline {
             Ok(RaftState { state, backups: (folder.path().to_owned(), keep) })
         });
         let generation = Generation::of(configuration, folder, Arc::clone(&store) as _);
-        Ok(Self { raft: raft.transpose()?, generation, store, switch: Switch::of(configuration) })
+        Ok(Self {
+            raft: raft.transpose()?,
+            generation,
+            store,
+            switch: Switch::of(configuration),
+            folder: folder.path().to_owned(),
+        })
     }
 
     fn store(&self) -> Arc<dyn Datastore> {
@@ -208,6 +215,7 @@ impl Offline {
     /// # Errors
     /// When the store cannot be read.
     pub fn each(&self, show: &mut dyn FnMut(&Pin)) -> Result<(), OfflineError> {
+        self.switch.check(&self.store())?;
         for pin in self.pinset()?.pins() {
             show(&pin?);
         }
@@ -362,13 +370,13 @@ impl Offline {
     }
 
     /// Removes what follows from the pinset, before that is removed or replaced.
-    fn forget_pinset(&self) -> Result<(), StoreError> {
+    fn forget_pinset(&self) -> Result<(), OfflineError> {
+        self.switch.remove_other(&self.store(), &self.folder)?;
         let pinset = match &self.raft {
             None => Pinset::stored(Arc::new(ReplicaState::new(self.store()))),
             Some(raft) => self.readable_pinset(raft),
         };
-        self.switch.follow(&self.store())?;
-        forget(&*self.store, Some(&pinset))
+        Ok(forget(&*self.store, &pinset)?)
     }
 
     /// Whether the pinset was removed, and the peer has had no garbage collection with a new one.
@@ -449,15 +457,16 @@ pub(crate) fn admit_raft_start(store: &dyn Datastore, joins: bool) -> Result<boo
 }
 
 /// Removes what follows from a pinset, and notes what the daemon must keep of it.
-pub(crate) fn forget(store: &dyn Datastore, pinset: Option<&Pinset>) -> Result<(), StoreError> {
-    let records =
-        pinset.and_then(|pinset| pinset.records().ok()).into_iter().flatten().filter_map(|entry| match entry {
-            StateEntry::Record(key, value) => Some((key, value)),
-            _ => None,
-        });
+pub(crate) fn forget(store: &dyn Datastore, pinset: &Pinset) -> Result<(), StoreError> {
+    let records = pinset.records().unwrap_or_default().into_iter().filter_map(|entry| match entry {
+        StateEntry::Record(key, value) => Some((key, value)),
+        _ => None,
+    });
     let replacements = Replacements::read(&records.collect());
-    let mut pins = pinset.into_iter().flat_map(Pinset::pins).map_while(Result::ok).fuse();
-    if let Err(error) = former::remember(store, &mut pins, &replacements, next_second) {
+    let mut pins = pinset.pins().map_while(Result::ok).fuse();
+    let origin = pinset.records_below(complete::SINCE).unwrap_or_default().remove(complete::SINCE);
+    let noted = former::remember(store, &mut pins, &replacements, next_second);
+    if let Err(error) = noted.and_then(|()| origin.map_or(Ok(()), |origin| former::note_origin(store, origin))) {
         tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
     }
     forget_statuses(store)?;
@@ -493,7 +502,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp folder");
         let state = Offline::open(&Configuration::new(), &Folder::new(temp.path())).expect("opened");
         let [crdt, raft] = [None, Some(Default::default())].map(|raft| Configuration { raft, ..Configuration::new() });
-        let start = |configuration| Switch::of(configuration).follow(&state.store()).expect("kept");
+        let start = |configuration| Switch::of(configuration).note_start(&*state.store).expect("kept");
 
         start(&crdt);
         add_statuses(&state);

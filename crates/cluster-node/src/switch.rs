@@ -1,15 +1,18 @@
 //! Notices that the configuration names the other consensus. Each has its own pinset in the datastore, and the peer would take
-//! an empty or outdated one for the truth. So a peer that has pins changes its consensus only by an import or a cleanup.
+//! an empty or outdated one for the truth. So a peer that has pins changes its consensus only by an import or a cleanup, and these
+//! remove both pinsets.
 
 use crate::choice::StateChoice;
-use crate::config::Configuration;
-use crate::state::{OfflineError, forget, is_about_users};
+use crate::config::{Configuration, RaftConfig};
+use crate::state::{OfflineError, forget, forget_statuses, is_about_users};
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::offline::Pinset;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
+use std::path::Path;
 use std::sync::Arc;
 
-/// This row, in the table `CrdtMeta` or `RaftMeta`, says whose pinset the index of the tracker belongs to.
+/// This row, in the table `CrdtMeta` or `RaftMeta`, says whose pinset the index of the tracker belongs to. Earlier builds have
+/// left the other one in the store.
 const TRACKED: &[u8] = b"tracked";
 
 /// The consensus of a configuration.
@@ -23,29 +26,24 @@ impl Switch {
         Self { uses_raft: configuration.raft.is_some(), state: configuration.state }
     }
 
-    /// Fails if the peer has last run with the other consensus, and can have pins there.
+    /// Fails if the other consensus can have pins, unless the peer has last run with this one.
     pub(crate) fn check(&self, store: &Arc<dyn Datastore>) -> Result<(), OfflineError> {
-        let [_, other] = self.tables();
-        if store.get(other, TRACKED)?.is_none() || self.other_pinset(store).is_some_and(|it| it.is_empty() == Ok(true))
+        let [own, other] = self.tables();
+        if store.get(own, TRACKED)?.is_some()
+            || store.last(other)?.is_none()
+            || self.other_pinset(store).is_ok_and(|pinset| pinset.is_empty() == Ok(true))
         {
             return Ok(());
         }
         Err(OfflineError::OtherConsensus(if self.uses_raft { "crdt" } else { "raft" }))
     }
 
-    /// Call this before the pinset is used or replaced. That of the other consensus stays in the store.
-    pub(crate) fn follow(&self, store: &Arc<dyn Datastore>) -> Result<(), StoreError> {
+    /// Call this at a start, after the [`check`](Self::check).
+    pub(crate) fn note_start(&self, store: &dyn Datastore) -> Result<(), StoreError> {
         let [own, other] = self.tables();
         let mut batch = Batch::new();
         if store.get(other, TRACKED)?.is_some() {
-            let pinset = self.other_pinset(store);
-            if pinset.iter().flat_map(Pinset::records).flatten().any(|record| is_about_users(&record)) {
-                tracing::warn!(
-                    "the users and the settings stay with the earlier consensus, and the APIs stay closed: add an admin to \
-                     service.json, and run `ipfs-cluster-ctl backup restore --users --settings`, or add them again"
-                );
-            }
-            forget(&**store, pinset.as_ref())?;
+            forget_statuses(store)?;
             batch.delete(other, TRACKED);
         }
         if store.get(own, TRACKED)?.is_none() {
@@ -54,16 +52,49 @@ impl Switch {
         if batch.is_empty() { Ok(()) } else { store.write(batch).and_then(|()| store.sync()) }
     }
 
+    /// Removes the pinset of the other consensus. If it is the current one, the daemon keeps its content, and `folder` gets a backup.
+    pub(crate) fn remove_other(&self, store: &Arc<dyn Datastore>, folder: &Path) -> Result<(), OfflineError> {
+        if store.last(self.tables()[1])?.is_none() {
+            return Ok(());
+        }
+        if self.check(store).is_err() {
+            match self.other_pinset(store) {
+                Ok(pinset) => leave(&pinset, &**store, folder)?,
+                Err(error) => tracing::warn!(%error, "the pinset of the other consensus is removed without a backup"),
+            }
+        }
+        match self.uses_raft {
+            true => Ok(cluster_crdt::offline::clean(&**store)?),
+            false => Ok(cluster_raft::offline::clean(&**store, &*self.state.build(store)?)?),
+        }
+    }
+
     /// Those of this consensus, and of the other.
     fn tables(&self) -> [Table; 2] {
         if self.uses_raft { [Table::RaftMeta, Table::CrdtMeta] } else { [Table::CrdtMeta, Table::RaftMeta] }
     }
 
-    /// `None` if it cannot be read. What the daemon holds is known without it.
-    fn other_pinset(&self, store: &Arc<dyn Datastore>) -> Option<Pinset> {
-        if self.uses_raft {
-            return Some(Pinset::stored(Arc::new(ReplicaState::new(Arc::clone(store)))));
+    fn other_pinset(&self, store: &Arc<dyn Datastore>) -> Result<Pinset, OfflineError> {
+        match self.uses_raft {
+            true => Ok(Pinset::stored(Arc::new(ReplicaState::new(Arc::clone(store))))),
+            false => Ok(Pinset::with_whole_log(store, &self.state.build(store)?)?),
         }
-        Pinset::with_whole_log(store, &self.state.build(store).ok()?).ok()
     }
+}
+
+fn leave(pinset: &Pinset, store: &dyn Datastore, folder: &Path) -> Result<(), OfflineError> {
+    let keep = usize::try_from(RaftConfig::default().backups_rotate).unwrap_or(1);
+    match cluster_raft::offline::backup(pinset, folder, keep) {
+        Ok(path) => {
+            path.iter().for_each(|path| tracing::info!("saved the pinset of the other consensus: {}", path.display()))
+        }
+        Err(error) => tracing::warn!(%error, "the pinset of the other consensus is removed without a backup"),
+    }
+    if pinset.records().is_ok_and(|records| records.iter().any(is_about_users)) {
+        tracing::warn!(
+            "the users and the settings do not come along, and the APIs stay closed: add an admin to service.json, and run \
+             `ipfs-cluster-ctl backup restore --users --settings`, or add them again"
+        );
+    }
+    Ok(forget(store, pinset)?)
 }

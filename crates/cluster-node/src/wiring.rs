@@ -106,7 +106,7 @@ impl Base {
         }
         let switch = Switch::of(configuration);
         switch.check(&(Arc::clone(&engine) as _)).map_err(|e| failed("datastore", e))?;
-        switch.follow(&(Arc::clone(&engine) as _)).map_err(|e| failed("datastore", e))?;
+        switch.note_start(&*engine).map_err(|e| failed("datastore", e))?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let traces = traces(configuration, me)?;
         let tracer = tracer(traces.as_ref(), &clock, &me);

@@ -145,6 +145,8 @@ fn proc_a_peer_with_pins_changes_its_consensus_only_by_a_cleanup_or_an_import_an
         peer.stop();
         assert!(import(place.path(), &pins).status.success());
         assert_eq!(crate::embedded::get(&place.start(), &format!("/ipfs/{cid}")), b"only copy", "{from}");
+        assert!(std::fs::read_to_string(place.path().join("raft.old.0.json")).expect("a backup").contains(&cid));
+        assert!(import(place.path(), &pins).status.success(), "too early");
         choose(&first);
         assert!(ends(place.path(), &["daemon"]).contains(&format!("belong to {to}")));
         assert!(import(place.path(), &pins).status.success());
