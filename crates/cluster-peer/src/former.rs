@@ -56,9 +56,16 @@ pub(crate) struct Witnesses {
     /// When the daemon last got a pin of it. A member that has begun again since then can lack that pin.
     pub(crate) kept_since: Timestamp,
     /// What each removed pinset had in the record [`SINCE`](cluster_core::pinset::complete::SINCE). One that began anew has another
-    /// value.
+    /// value. No bytes stand for no record, as at a follower or an earlier build. So does an empty set.
     #[serde(default)]
     pub(crate) origins: BTreeSet<Vec<u8>>,
+}
+
+impl Witnesses {
+    /// Whether a pinset with this value of the record can be the one that was removed.
+    pub(crate) fn know(&self, origin: &[u8]) -> bool {
+        if self.origins.is_empty() { origin.is_empty() } else { self.origins.iter().all(|earlier| earlier == origin) }
+    }
 }
 
 /// Call this before the index of the tracker and the members are removed. `now` is called if there is anything to
@@ -220,6 +227,18 @@ mod tests {
         remember(&store, &mut [pin].into_iter(), &Replacements::default(), || at(10)).expect("written");
 
         assert_eq!(since(&store), Ok(Some(at(601))));
+    }
+
+    #[test]
+    fn a_pinset_without_an_origin_is_not_taken_for_one_that_has_one() {
+        let knows = |origins: &[&[u8]]| {
+            let witnesses =
+                Witnesses { origins: origins.iter().map(|it| it.to_vec()).collect(), ..Witnesses::default() };
+            [b"".as_slice(), b"1", b"2"].map(|origin| witnesses.know(origin))
+        };
+
+        assert_eq!([knows(&[]), knows(&[b""])], [[true, false, false]; 2]);
+        assert_eq!([knows(&[b"1"]), knows(&[b"1", b"2"])], [[false, true, false], [false; 3]]);
     }
 
     #[test]

@@ -194,9 +194,8 @@ impl MainCluster {
             return Ok(false);
         }
         // A member can also have begun another pinset. Then only an import at that member counts.
-        let origin = blocking(|| self.state.record(complete::SINCE))?;
-        let is_same = witnesses.origins.iter().all(|earlier| Some(earlier) == origin.as_ref());
-        let before = if is_same { witnesses.kept_since } else { Timestamp::ZERO };
+        let origin = blocking(|| self.state.record(complete::SINCE))?.unwrap_or_default();
+        let before = if witnesses.know(&origin) { witnesses.kept_since } else { Timestamp::ZERO };
         let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), before);
         // This peer has kept nothing, unless by an import.
         Ok(self.has_kept(Timestamp::ZERO)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))

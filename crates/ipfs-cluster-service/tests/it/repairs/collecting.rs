@@ -43,6 +43,7 @@ fn proc_a_cleanup_keeps_all_content_until_the_pinset_is_back_and_then_only_that_
     let mut cluster = Cluster::empty("crdt", 2);
     (0..2).for_each(|_| cluster.add(vec![1]));
     cluster.wait_until_pinned();
+    until(cluster.peer(1), &["du"], |largest| largest.contains(&cluster.files[0].cid));
     cluster.export(1);
     cluster.stop(1);
     let removed = cluster.files.remove(1);
