@@ -162,6 +162,14 @@ pub fn clean(store: &dyn Datastore) -> Result<(), StoreError> {
     store.sync()
 }
 
+/// Whether a cleanup or an import has begun, and has not ended.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn is_incomplete(store: &dyn Datastore) -> Result<bool, StoreError> {
+    Ok(store.get(Table::CrdtMeta, KEY_VERSION)?.is_some_and(|version| version[..] == [VERSION_REMOVING]))
+}
+
 /// Removes everything, perhaps except the set of records, and leaves a mark which says that the replica is incomplete.
 fn remove_all_but_mark(store: &dyn Datastore, keeps_records: bool) -> Result<(), StoreError> {
     let mut begin = Batch::new();

@@ -465,6 +465,7 @@ pub(crate) fn forget(store: &dyn Datastore, pinset: &Pinset) -> Result<(), Store
     let replacements = Replacements::read(&records.collect());
     let mut pins = pinset.pins().map_while(Result::ok).fuse();
     let origin = pinset.records_below(complete::SINCE).unwrap_or_default().remove(complete::SINCE);
+    let origin = (pinset.is_empty() != Ok(true)).then(|| origin.unwrap_or_default());
     let noted = former::remember(store, &mut pins, &replacements, next_second);
     if let Err(error) = noted.and_then(|()| origin.map_or(Ok(()), |origin| former::note_origin(store, origin))) {
         tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
@@ -513,6 +514,19 @@ mod tests {
         add_statuses(&state);
         start(&crdt);
         assert!(!has_statuses(&state));
+    }
+
+    #[test]
+    fn raft_does_not_take_an_interrupted_import_of_crdt_for_an_empty_pinset() {
+        use cluster_core::crdt::keys::{KEY_VERSION, VERSION_REMOVING};
+        let temp = tempfile::tempdir().expect("temp folder");
+        let raft = Configuration { raft: Some(Default::default()), ..Configuration::new() };
+        let state = Offline::open(&raft, &Folder::new(temp.path())).expect("opened");
+        let mut batch = Batch::new();
+        batch.put(Table::CrdtMeta, KEY_VERSION, vec![VERSION_REMOVING]);
+        state.store.write(batch).expect("written");
+
+        assert!(matches!(state.export(&mut Vec::new()), Err(OfflineError::OtherConsensus("crdt"))));
     }
 
     /// Pins missing from the file must not be unpinned at the next start. After a failed export, that would be all

@@ -29,10 +29,12 @@ impl Switch {
     /// Fails if the other consensus can have pins, unless the peer has last run with this one.
     pub(crate) fn check(&self, store: &Arc<dyn Datastore>) -> Result<(), OfflineError> {
         let [own, other] = self.tables();
-        if store.get(own, TRACKED)?.is_some()
-            || store.last(other)?.is_none()
-            || self.other_pinset(store).is_ok_and(|pinset| pinset.is_empty() == Ok(true))
-        {
+        if store.get(own, TRACKED)?.is_some() || store.last(other)?.is_none() {
+            return Ok(());
+        }
+        // An incomplete one of raft cannot be read.
+        let is_incomplete = self.uses_raft && cluster_crdt::offline::is_incomplete(&**store)?;
+        if !is_incomplete && self.other_pinset(store).is_ok_and(|pinset| pinset.is_empty() == Ok(true)) {
             return Ok(());
         }
         Err(OfflineError::OtherConsensus(if self.uses_raft { "crdt" } else { "raft" }))
