@@ -68,7 +68,8 @@ pub enum OfflineError {
     /// The pins are those of this consensus, which the configuration no longer names.
     #[error(
         "the pins of this peer belong to {0}, which service.json no longer names: put that section `consensus` back. To change \
-         it, run `state export`, edit the section, and run `state import`, or `state cleanup` to join others (nothing was changed)"
+         it, run `state export`, edit the section, and run `state import`, or `state cleanup` to join others. If one of these was \
+         interrupted, repeat it: raft.old.0.json has the earlier pins (nothing was changed)"
     )]
     OtherConsensus(&'static str),
     /// A pin in the file is invalid.
