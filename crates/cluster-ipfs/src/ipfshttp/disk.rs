@@ -6,6 +6,7 @@
 
 use super::IpfsHttp;
 use super::pins::cid_of_pin;
+use super::shards::is_shard;
 use cluster_component::errors::ConnectorError;
 use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
@@ -83,10 +84,10 @@ struct Roots {
 }
 
 impl Probe {
-    pub(super) fn note_pinned(&self, pin: &Pin) {
-        if pin.max_depth <= 0 && shows_disk(&pin.cid) {
+    fn note_pinned(&self, pin: &Pin, listed: String) {
+        if shows_disk(&pin.cid) {
             let mut roots = self.roots.lock();
-            roots.new.push_back(Root { cid: pin.cid, listed: pin.cid.to_string(), is_direct: pin.max_depth == 0 });
+            roots.new.push_back(Root { cid: pin.cid, listed, is_direct: pin.max_depth == 0 });
             if roots.new.len() > NEW_MAX {
                 roots.new.pop_front();
             }
@@ -124,6 +125,14 @@ impl Probe {
 }
 
 impl IpfsHttp {
+    /// Has the next attempts read the root of a new pin. The check of the copy reports a shard that cannot be read now.
+    pub(super) async fn probe_with(&self, pin: &Pin) {
+        let cover = if is_shard(&pin.cid, pin.max_depth) { self.cover_here(&pin.cid).await } else { Ok(None) };
+        if let Ok(cover) = cover {
+            self.probe.note_pinned(pin, cover.map_or_else(|| pin.cid.to_string(), |cover| cover.root));
+        }
+    }
+
     pub(super) async fn disk_warning(&self) -> Result<Option<String>, ConnectorError> {
         let Disk::Lacks(root) = self.try_disk().await? else { return Ok(None) };
         Ok(Some(format!(
@@ -229,7 +238,7 @@ mod tests {
         let probe = Probe::default();
         let cids = Vec::from_iter((0..40).map(|byte| Cid(dag::hash::Naming::default().cid(dag::RAW, &[byte]))));
         for cid in &cids {
-            probe.note_pinned(&Pin::new(*cid, PinOptions::default()));
+            probe.note_pinned(&Pin::new(*cid, PinOptions::default()), cid.to_string());
             probe.replace_roots(&probe.all(), Vec::new());
         }
         cids[20..].iter().for_each(|cid| probe.forget(cid));

@@ -290,7 +290,7 @@ impl IpfsConnector for IpfsHttp {
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let pinned = self.pin_cid(pin, progress).await;
         match &pinned {
-            Ok(()) => self.probe.note_pinned(pin),
+            Ok(()) => Box::pin(self.probe_with(pin)).await,
             Err(error) => Box::pin(self.clear_way(pin, error)).await?,
         }
         pinned

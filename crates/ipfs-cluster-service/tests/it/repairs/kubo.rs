@@ -240,6 +240,22 @@ fn proc_a_running_kubo_whose_blocks_vanish_is_not_ok() {
 }
 
 #[test]
+fn proc_a_kubo_that_has_lost_the_node_of_a_new_shard_is_not_ok() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, peer) = peer_of(&kubo, "720h");
+    pin(&peer, &kubo, &[], b"earlier");
+    let path = place.path().join("file");
+    fs::write(&path, "only copy").expect("written");
+    assert_eq!(peer.ctl(&["add", "--shard", "--wait", path.to_str().expect("text")]).code, 0);
+    until(&peer, &["health"], |health| health.starts_with("ok"));
+    let shards = peer.ctl(&["pin", "ls", "--filter", "shard-pin"]).stdout;
+
+    fs::remove_file(kubo.file_of(shards.split(' ').next().expect("a shard"))).expect("removed");
+
+    assert!(peer.ctl(&["health"]).stdout.contains("check that its disk is mounted"));
+}
+
+#[test]
 fn proc_a_kubo_that_has_only_shards_is_not_ok_without_its_blocks_either() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (place, peer) = peer_of(&kubo, "720h");
