@@ -126,12 +126,17 @@ impl Node {
     /// Checks the next blocks of a walk. Also returns whether it has ended.
     fn verify_some(&self, walk: &mut CheckWalk) -> Result<(Verified, bool), ConnectorError> {
         let (mut checker, mut done) = (self.store.checker().bypassing_cache(), Verified::default());
+        let lease = self.store.lease();
         for _ in 0..STEP_BLOCKS {
             let Some(cid) = walk.next() else { return Ok((done, true)) };
             let Some(data) = checker.get(&cid)? else {
                 done.damaged += 1;
                 continue;
             };
+            // An upload that is still running can have repaired it, and other peers give up their copies after this check.
+            if self.store.can_be_unsynced(&cid, &lease) {
+                self.store.commit(&lease)?;
+            }
             walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
             done.blocks += 1;
             done.bytes += data.len() as u64;

@@ -284,6 +284,11 @@ impl Blockstore {
         Ok(())
     }
 
+    /// Whether a block that was read under the lease can be lost in a crash, or with a sync that has failed.
+    pub(crate) fn can_be_unsynced(&self, cid: &Cid, lease: &Lease) -> bool {
+        self.fresh.read().contains_key(cid.hash()) || lease.saw_failure()
+    }
+
     /// Syncs everything that was stored before, without a lease.
     pub(crate) fn sync(&self) -> Result<(), BlockError> {
         let ticket = lock(&self.log).ticket();
@@ -311,6 +316,12 @@ impl Blockstore {
             }
         }
         drop(fresh);
+        // A search for damage can have taken these blocks for repaired.
+        let was_damaged =
+            |(key, _): &(Key, Location)| self.index.get(key).is_ok_and(|row| row.is_some_and(|row| row.is_damaged()));
+        if synced.is_err() && unsynced.fresh.iter().any(was_damaged) {
+            let _the_caller_gets_the_first_error = self.suspect_all();
+        }
         synced
     }
 

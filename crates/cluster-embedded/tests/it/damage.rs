@@ -8,6 +8,7 @@ use cluster_component::ports::{Block, BlockExchange, LocalBlocks};
 use cluster_component::tasks::TaskScope;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig, Parts, Repository};
+use cluster_testkit::disk::{Disk, DiskFault};
 use cluster_testkit::{ManualClock, TokioSpawn};
 use cluster_types::integrity::NOT_KNOWN;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, Table};
@@ -348,4 +349,37 @@ async fn a_pass_reads_shared_blocks_once_and_finds_their_damage_in_each_pin() {
 
     flip(&made, &blocks[0]);
     assert_eq!(check_both().await.map(|found| found.damaged), [1, 1]);
+}
+
+#[test]
+fn a_block_that_a_running_upload_has_repaired_counts_only_if_it_can_be_synced() {
+    Disk::of_this_test(|disk| {
+        tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+            let made = node();
+            let (pin, blocks) = pinned(&made, &bytes(7, 50_000)).await;
+            flip(&made, &blocks[3]);
+            let again = [Block::verified(blocks[3].cid, blocks[3].data.clone())];
+            let uploading = made.node.block_put(stream_of(&again).chain(futures::stream::pending()).boxed());
+            let length = fs::metadata(segment(&made)).expect("a segment").len();
+            let repaired = async {
+                while fs::metadata(segment(&made)).expect("a segment").len() == length
+                    || made.node.has_block(&blocks[3].cid).await != Ok(true)
+                {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+                disk.set(Some(DiskFault::FailingSyncs));
+                made.node.verify(&pin, None).await
+            };
+
+            let checked = tokio::select! {
+                biased;
+                checked = tokio::time::timeout(Duration::from_secs(60), repaired) => checked.expect("in time"),
+                ended = uploading => panic!("{ended:?}"),
+            };
+
+            assert!(checked.is_err(), "{checked:?}");
+            disk.set(None);
+            assert_eq!(reported(&made, 1).await, BTreeSet::from([pin.cid]));
+        });
+    });
 }
