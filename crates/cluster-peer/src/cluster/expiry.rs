@@ -46,6 +46,9 @@ const EXAMINED_AT_ONCE: usize = 1_000;
 
 const NO_MAJORITY: &str = "most members do not answer, so this peer lets no pins expire";
 
+const NAME_UNCONFIRMED: &str = "expired versions of a followed name stay until all members answer, because one can have renewed the \
+                                name: start those that are down, or remove them with `ipfs-cluster-ctl peers rm`";
+
 impl MainCluster {
     /// Notes when a pin expires; shards expire with their meta pin. Followed names and sharded content are noted
     /// here too, so that the pinset is not read for each.
@@ -231,6 +234,13 @@ impl MainCluster {
                 None => self.examine(expiries, &[cid]),
             }
         }
+        let (versions, mut mine): (Vec<_>, Vec<_>) =
+            mine.into_iter().partition(|cid| self.is_expired_version(cid, now));
+        if versions.is_empty() || self.knows_all_renewals().await? {
+            mine.extend(versions);
+        } else {
+            outcome = Err(ClusterError::NotReady(NAME_UNCONFIRMED));
+        }
         for group in mine.chunks(EXPIRED_AT_ONCE) {
             // The clients of the others can have renewed them, and this peer would delete their content.
             let confirmed = self.planner.confirmed(group).await?;
@@ -248,6 +258,21 @@ impl MainCluster {
             }
         }
         outcome
+    }
+
+    fn is_expired_version(&self, cid: &Cid, now: Timestamp) -> bool {
+        let is_due = |request: &Pin| request.is_expired(now) && Followed::all(&request.options).next().is_some();
+        self.state.requests(cid).is_ok_and(|requests| requests.by_owner.values().any(is_due))
+    }
+
+    /// With crdt, the renewal of a pin wins against its expiry. That of a name does so only for the versions that its peer had.
+    async fn knows_all_renewals(&self) -> Result<bool, ClusterError> {
+        if self.parts.consensus.leadership() != Leadership::EveryPeer {
+            return Ok(true);
+        }
+        // Other pins must not wait for the call to an absent member.
+        let quorum = self.roster.quorum().await?;
+        Ok(quorum.present.len() == quorum.members && self.has_acknowledged_changes().await)
     }
 
     /// By how much this peer's clock is ahead of the clocks of most peers that are present.

@@ -49,6 +49,32 @@ fn wait_and_heal(cluster: &Cluster) {
 }
 
 #[test]
+fn versions_that_a_cut_off_member_lacks_outlive_an_expiry_that_it_has_removed_from_their_name() {
+    let cluster = divided();
+    cluster.run(2_400);
+
+    cluster.net.heal();
+    cluster.run(1_200);
+
+    assert_eq!(pinned(&cluster), [1, 2, 3]);
+    assert_eq!(cluster.stored(2, 2).expect("pinned").options.expire_at, Timestamp::ZERO);
+}
+
+#[test]
+fn only_versions_wait_for_all_members_before_they_expire() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    let options = cluster.expiring_in(60);
+    follow_at(&cluster, 1, 1, options.expire_at);
+    cluster.ask(0, |c| async move { c.pin(Pin::new(cid(2), options)).await }).expect("pinned");
+    cluster.run(5);
+
+    cut_off_third(&cluster);
+    assert_eq!(pinned(&cluster), [1]);
+    cluster.net.heal();
+    assert_eq!(pinned(&cluster), [0; 0]);
+}
+
+#[test]
 fn late_versions_neither_expire_nor_come_back_while_a_member_can_have_removed_one() {
     let cluster = with_late_versions();
     cut_off_third(&cluster);
