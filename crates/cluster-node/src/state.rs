@@ -65,11 +65,11 @@ pub enum OfflineError {
         "this import would remove the users of the cluster: use --alone, which keeps them, or run state cleanup first (nothing was changed)"
     )]
     HasUsers,
-    /// The pins are those of this consensus, which the configuration no longer names.
+    /// The peer has its pins or users with this consensus, and the configuration names the other.
     #[error(
-        "the pins of this peer belong to {0}, which service.json no longer names: put that section `consensus` back. To change \
-         it, run `state export`, edit the section, and run `state import`, or `state cleanup` to join others. If one of these was \
-         interrupted, repeat it: raft.old.0.json has the earlier pins (nothing was changed)"
+        "the pins or users of this peer belong to {0}, but service.json names the other consensus: put that section `consensus` \
+         back. To change it, run `state export`, edit the section, and run `state import`; without pins, or to join others, run \
+         `state cleanup` instead. If one of these was interrupted, repeat it (nothing was changed)"
     )]
     OtherConsensus(&'static str),
     /// A pin in the file is invalid.
@@ -243,7 +243,7 @@ impl Offline {
             tracing::warn!(records = records.len(), "skipping the records of a raft backup: only raft imports them");
         }
         // Then what this consensus has is from an earlier time. Its users can have been removed since.
-        let is_switch = self.switch.check(&self.store()).is_err();
+        let is_switch = self.switch.is_needed(&self.store())?;
         if self.raft.is_some() && !is_switch {
             // The peer's users are newer than those of a backup. But all members must import the same, and they can
             // have been stopped at different times.
@@ -467,8 +467,7 @@ pub(crate) fn forget(store: &dyn Datastore, pinset: &Pinset) -> Result<(), Store
     let mut pins = pinset.pins().map_while(Result::ok).fuse();
     let origin = pinset.records_below(complete::SINCE).unwrap_or_default().remove(complete::SINCE);
     let origin = (pinset.is_empty() != Ok(true)).then(|| origin.unwrap_or_default());
-    let noted = former::remember(store, &mut pins, &replacements, next_second);
-    if let Err(error) = noted.and_then(|()| origin.map_or(Ok(()), |origin| former::note_origin(store, origin))) {
+    if let Err(error) = former::remember(store, &mut pins, &replacements, origin, next_second) {
         tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
     }
     forget_statuses(store)?;
@@ -528,6 +527,45 @@ mod tests {
         state.store.write(batch).expect("written");
 
         assert!(matches!(state.export(&mut Vec::new()), Err(OfflineError::OtherConsensus("crdt"))));
+    }
+
+    /// A folder of crdt with these pins, whose configuration names raft.
+    fn switched_to_raft(folder: &Folder, pins: &str) -> Offline {
+        let mut state = Offline::open(&Configuration::new(), folder).expect("opened");
+        state.import(&mut pins.as_bytes(), &Overrides::default(), &BTreeSet::new(), &mut |_, _| {}).expect("imported");
+        drop(state);
+        Offline::open(&Configuration { raft: Some(Default::default()), ..Configuration::new() }, folder)
+            .expect("opened")
+    }
+
+    #[test]
+    fn the_pinset_of_the_other_consensus_stays_if_its_backup_cannot_be_written() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let folder = Folder::new(temp.path());
+        let state = switched_to_raft(&folder, "{\"cid\": \"QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN\"}");
+        std::fs::create_dir(temp.path().join("raft.old.new")).expect("in the way");
+
+        let error = state.clean().expect_err("no backup");
+
+        assert!(error.to_string().starts_with("cannot write the backup"), "{error}");
+        drop(state);
+        let state = Offline::open(&Configuration::new(), &folder).expect("opened");
+        assert_eq!(state.export(&mut Vec::new()).expect("exported"), 1);
+    }
+
+    #[test]
+    fn users_without_pins_also_keep_a_peer_with_its_consensus() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let folder = Folder::new(temp.path());
+        let raft = Configuration { raft: Some(Default::default()), ..Configuration::new() };
+        let state = Offline::open(&raft, &folder).expect("opened");
+        let mut users = [Ok(StateEntry::Record(HAS_USERS.into(), vec![1]))].into_iter();
+        let raft_state = &state.raft.as_ref().expect("raft").state;
+        cluster_raft::offline::import(&state.store(), raft_state, &[PeerId::random()].into(), &mut users).expect("set");
+
+        let checked = Switch::of(&Configuration::new()).check(&state.store());
+
+        assert!(matches!(checked, Err(OfflineError::OtherConsensus("raft"))), "{checked:?}");
     }
 
     /// Pins missing from the file must not be unpinned at the next start. After a failed export, that would be all

@@ -68,8 +68,8 @@ impl Witnesses {
     }
 }
 
-/// Call this before the index of the tracker and the members are removed. `now` is called if there is anything to
-/// remember. The time of an earlier call stays.
+/// Call this before the index of the tracker and the members are removed. `origin` is the value by which a pinset that
+/// has pins is recognized. `now` is called if there is anything to remember. The time of an earlier call stays.
 ///
 /// # Errors
 /// When the store fails.
@@ -77,6 +77,7 @@ pub fn remember(
     store: &dyn Datastore,
     pins: &mut dyn Iterator<Item = Pin>,
     replacements: &Replacements,
+    origin: Option<Vec<u8>>,
     now: impl FnOnce() -> Timestamp,
 ) -> Result<(), StoreError> {
     let mut last_pin = None;
@@ -111,6 +112,7 @@ pub fn remember(
     let mut witnesses = witnesses(store)?;
     witnesses.members.extend(stored_members(store)?.iter().map(ToString::to_string));
     witnesses.kept_since = witnesses.kept_since.max(latest);
+    witnesses.origins.extend(origin);
     WITNESSES.set(store, Some(&witnesses))?;
     if since(store)?.is_some() {
         return Ok(());
@@ -118,16 +120,6 @@ pub fn remember(
     // The pins have the times of other clocks, which can be ahead.
     let after_pins = last_pin.map(|last| last.saturating_add(Duration::from_secs(1)));
     SINCE.set(store, Some(&now().max(after_pins.unwrap_or_default())))
-}
-
-/// Call this after [`remember`], with the value by which that pinset is recognized.
-///
-/// # Errors
-/// When the store fails.
-pub fn note_origin(store: &dyn Datastore, origin: Vec<u8>) -> Result<(), StoreError> {
-    let Some(mut witnesses) = WITNESSES.get(store)? else { return Ok(()) };
-    witnesses.origins.insert(origin);
-    WITNESSES.set(store, Some(&witnesses))
 }
 
 /// Removes the rows of the table `peer`, except those about what the daemon has held.
@@ -224,7 +216,7 @@ mod tests {
         let at = |secs| Timestamp::from_unix(secs, 0);
         let pin = Pin { timestamp: at(600), ..Pin::new(Cid(Default::default()), PinOptions::default()) };
 
-        remember(&store, &mut [pin].into_iter(), &Replacements::default(), || at(10)).expect("written");
+        remember(&store, &mut [pin].into_iter(), &Replacements::default(), None, || at(10)).expect("written");
 
         assert_eq!(since(&store), Ok(Some(at(601))));
     }
@@ -252,7 +244,7 @@ mod tests {
             store.write(batch).expect("written");
             let timestamp = Timestamp::from_unix(secs, 0);
             let pin = Pin { timestamp, ..Pin::new(Cid(Default::default()), PinOptions::default()) };
-            remember(&store, &mut [pin].into_iter(), &Replacements::default(), || timestamp).expect("written");
+            remember(&store, &mut [pin].into_iter(), &Replacements::default(), None, || timestamp).expect("written");
         }
 
         let witnesses = witnesses(&store).expect("read");

@@ -264,7 +264,7 @@ impl Peer {
     pub(super) fn import(&self, export: &[Requests], earlier: &[Requests], ground: &Ground<'_>) {
         let mut earlier = earlier.iter().filter_map(Requests::pin);
         let now = || self.clock.now().wall;
-        former::remember(&*self.store, &mut earlier, &Default::default(), now).expect("the disk works");
+        former::remember(&*self.store, &mut earlier, &Default::default(), None, now).expect("the disk works");
         former::note_import(&*self.store).expect("the disk works");
         for table in [Table::Status, Table::Failed, Table::Attention] {
             self.store.remove_range(table, Bound::Unbounded, Bound::Unbounded).expect("the disk works");
