@@ -18,12 +18,28 @@ pub(super) async fn run(context: &Context, local: bool) -> Result<(), Failure> {
         0 => {}
         failed if failed == peers => return Err(Failure::Shown(1)),
         // As in the reference, one peer that is down does not fail the command.
-        failed => eprintln!("warning: {failed} of {peers} peers have collected nothing because of an error"),
+        failed => eprintln!("warning: {failed} of {peers} peers have kept garbage because of an error"),
     }
     Ok(())
 }
 
-/// A Kubo reports damage in a row, and then aborts.
+/// A daemon reports in a row what it cannot read or remove.
 fn has_failed(peer: &RepoGc) -> bool {
-    !peer.error.is_empty() || peer.keys.iter().any(RepoGcKey::reports_damage)
+    !peer.error.is_empty() || peer.keys.iter().any(|row| !row.error.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::PeerId;
+
+    #[test]
+    fn a_collection_with_an_error_in_a_row_has_failed() {
+        let with_row = |error: &str| {
+            let keys = vec![RepoGcKey { key: None, error: error.into() }];
+            has_failed(&RepoGc { peer: PeerId::random(), peername: String::new(), keys, error: String::new() })
+        };
+
+        assert_eq!(["", "cannot rewrite segment 7"].map(with_row), [false, true]);
+    }
 }
