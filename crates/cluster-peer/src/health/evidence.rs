@@ -182,7 +182,7 @@ fn warning(name: &str, Warning { text, is_doubt }: &Warning) -> Problem {
 
 fn fullness(name: &str, stat: RepoStat) -> Vec<Problem> {
     let percent = (u128::from(stat.repo_size) * 100).checked_div(u128::from(stat.storage_max));
-    let advice = "give it more space, or add a peer and run `ipfs-cluster-ctl peers rebalance`";
+    let advice = "give it more space on disks that work, or add a peer and run `ipfs-cluster-ctl peers rebalance`";
     let problem = |percent| Problem::new(ProblemKind::NearlyFull, format!("{name} is {percent}% full: {advice}"));
     Vec::from_iter(percent.filter(|percent| *percent >= NEARLY_FULL).map(problem))
 }
