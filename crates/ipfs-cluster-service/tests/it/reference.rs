@@ -294,6 +294,50 @@ fn proc_an_expired_pin_is_not_collected_while_a_peer_of_the_reference_can_have_i
     assert!(collected.stdout.contains(&format!("only copy of {at_theirs}")), "{collected:?}");
 }
 
+/// The merge brings the holder only the removal, so its own trash has the pin without the expiry.
+#[test]
+fn proc_a_holder_that_has_missed_the_expiry_of_a_pin_keeps_it_next_to_a_peer_of_the_reference() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let theirs = || program(&programs, "ipfs-cluster-service");
+    let (first, _) = mixed_places(theirs());
+    let mut addresses = vec![first.address.clone()];
+    // So that ours are a majority without the holder.
+    let places = [2, 3, 4, 5].map(|host| {
+        let place = Place::new(&["--embedded"], &format!("127.0.0.{host}"));
+        place.configure(&addresses, |file| {
+            talkative(file);
+            file["cluster"]["disable_repinning"] = true.into();
+            file["consensus"]["crdt"]["history_retention"] = "8s".into();
+        });
+        addresses.push(place.address.clone());
+        place
+    });
+    let _reference = Peer::start_by(theirs(), first.path(), &[], READY);
+    let mut peers = places.each_ref().map(Place::start);
+    peers.iter().for_each(|peer| can_choose(peer, 5));
+    let [expired, removed] = ["expired", "removed"].map(|text| {
+        let file = places[0].path().join(text);
+        std::fs::write(&file, text).expect("written");
+        let placed = ["--replication", "1", "--allocations", &places[0].id, "--cid-version", "1"];
+        crate::embedded::add(&peers[0], &[&placed[..], &[&file.display().to_string()]].concat())
+    });
+    peers.iter().for_each(|peer| lists(peer, 2));
+    assert!(peers[0].stop().success());
+    assert_eq!(peers[1].ctl(&["pin", "set", "--expire-in", "2s", &expired]).code, 0);
+    assert_eq!(peers[1].ctl(&["pin", "rm", "--no-status", &removed]).code, 0);
+    let ends_at = Instant::now() + Duration::from_secs(10) + Expiring::GRACE;
+    while !pinset(&peers[1]).is_empty() {
+        look_again(ends_at, format_args!("the expiry"));
+    }
+    peers[0] = places[0].start();
+    lists(&peers[0], 0);
+
+    until(&peers[0], &["ipfs", "gc", "--local"], |collected| collected.contains(&removed));
+
+    assert_eq!(crate::embedded::get(&peers[0], &format!("/ipfs/{expired}")), b"expired");
+}
+
 #[test]
 fn proc_an_add_to_a_peer_of_the_reference_succeeds_only_if_that_pins_it() {
     let Some(programs) = programs() else { return };
