@@ -115,6 +115,9 @@ impl MainCluster {
             let (next, made) = self.next_entry(&name, name.versions[0].1.keep);
             let mut pin = next_version(&mut name, cid, next, made);
             terms.raise(&mut pin, path);
+            if pin.is_expired(self.parts.clock.now().wall) {
+                return Ok(Change::none(None));
+            }
             editions.list(&mut pin, path);
             name.record(name.following.make(Version::of(&pin, &next), terms, &known));
             let request = self.decide_request(&Owner::followed(path), pin, Purpose::Verbatim, false, before).await?;
