@@ -10,7 +10,7 @@ use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
 use cluster_core::pinset::requests::{self, next_expiry};
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -223,23 +223,24 @@ impl MainCluster {
         let mut actors = self.parts.consensus.peers().await.unwrap_or_default();
         actors.retain(|peer| self.parts.consensus.trusts(peer));
         let ahead = knows_others.then(|| self.clock_ahead(&actors));
+        if knows_others {
+            actors = &actors & &self.roster.present().await?;
+        }
         // A peer of the reference shows no renewal that it has acknowledged while its batch is open. So all wait for the grace.
         let actors = (!self.roster.has_bridged_members()).then_some(&actors);
-        let mut outcome = Ok(Step::Done);
+        let has_versions = due.iter().any(|cid| self.is_expired_version(cid, now));
+        let round = Round { now, ends_versions: has_versions && self.knows_all_renewals().await? };
+        let mut outcome = match has_versions && !round.ends_versions {
+            true => Err(ClusterError::NotReady(NAME_UNCONFIRMED)),
+            false => Ok(Step::Done),
+        };
         let mut mine = Vec::new();
         for cid in due {
-            match self.is_mine_to_expire(&cid, actors, now, ahead) {
+            match self.is_mine_to_expire(&cid, actors, round, ahead) {
                 Some(true) => mine.push(cid),
-                Some(false) => outcome = Ok(Step::Skipped),
+                Some(false) => outcome = outcome.and(Ok(Step::Skipped)),
                 None => self.examine(expiries, &[cid]),
             }
-        }
-        let (versions, mut mine): (Vec<_>, Vec<_>) =
-            mine.into_iter().partition(|cid| self.is_expired_version(cid, now));
-        if versions.is_empty() || self.knows_all_renewals().await? {
-            mine.extend(versions);
-        } else {
-            outcome = Err(ClusterError::NotReady(NAME_UNCONFIRMED));
         }
         for group in mine.chunks(EXPIRED_AT_ONCE) {
             // The clients of the others can have renewed them, and this peer would delete their content.
@@ -249,7 +250,7 @@ impl MainCluster {
                 tracing::debug!(pins, "expired pins stay until the other members confirm that they were not renewed");
                 outcome = outcome.and(Ok(Step::Skipped));
             }
-            let removed = join_all(confirmed.iter().map(|cid| self.expire_one(cid, now))).await;
+            let removed = join_all(confirmed.iter().map(|cid| self.expire_one(cid, round))).await;
             for (cid, removed) in confirmed.iter().zip(removed) {
                 match removed {
                     Ok(()) | Err(ClusterError::NotPinned) => self.examine(expiries, &[*cid]),
@@ -261,7 +262,7 @@ impl MainCluster {
     }
 
     fn is_expired_version(&self, cid: &Cid, now: Timestamp) -> bool {
-        let is_due = |request: &Pin| request.is_expired(now) && Followed::all(&request.options).next().is_some();
+        let is_due = |request: &Pin| request.is_expired(now) && is_version(request);
         self.state.requests(cid).is_ok_and(|requests| requests.by_owner.values().any(is_due))
     }
 
@@ -295,10 +296,10 @@ impl MainCluster {
         &self,
         cid: &Cid,
         actors: Option<&BTreeSet<PeerId>>,
-        now: Timestamp,
+        round: Round,
         ahead: Option<Duration>,
     ) -> Option<bool> {
-        let late = self.overdue(cid, now)?;
+        let late = self.overdue(cid, round)?;
         Some(match ahead {
             Some(ahead) if late > GRACE + ahead => true,
             // The other peers' clocks say that it has not expired yet.
@@ -310,25 +311,44 @@ impl MainCluster {
         })
     }
 
-    /// For how long the first request for a CID has been expired, if it is.
-    fn overdue(&self, cid: &Cid, now: Timestamp) -> Option<Duration> {
-        let at = next_expiry(&self.state.requests(cid).ok()?);
-        (!at.is_zero() && at < now).then(|| now.saturating_since(at))
+    /// For how long the first request for a CID has been due, if one is.
+    fn overdue(&self, cid: &Cid, round: Round) -> Option<Duration> {
+        round.due(&self.state.requests(cid).ok()?).map(|(_, late)| late).max()
     }
 
     /// Removes the request that has expired first: the clocks of other peers may not confirm the next one yet.
-    async fn expire_one(&self, cid: &Cid, now: Timestamp) -> Result<(), ClusterError> {
-        let pin = self.stored_pin(*cid).await?;
+    async fn expire_one(&self, cid: &Cid, round: Round) -> Result<(), ClusterError> {
+        let pin = self.stored_pin(*cid).await?.filter(|_| round.ends_versions);
         for (path, _) in pin.iter().flat_map(|pin| Followed::all(&pin.options)) {
             // The name can have a longer life than the peer knew that has made this version.
-            Box::pin(self.renew_if_late(path, *cid, now)).await?;
+            Box::pin(self.renew_if_late(path, *cid, round.now)).await?;
         }
-        let Some(late) = self.overdue(cid, now) else { return Ok(()) };
+        let Some(first) = self.overdue(cid, round) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");
         let ending = |all: &Requests| {
-            let due = requests::expiries(all).filter(|(_, at)| *at < now && now.saturating_since(*at) >= late);
-            Ok(due.map(|(owner, _)| owner.clone()).collect())
+            Ok(round.due(all).filter(|(_, late)| *late >= first).map(|(owner, _)| owner.clone()).collect())
         };
         self.log_withdrawal(*cid, ending).await.map(drop)
     }
+}
+
+/// What one round ends.
+#[derive(Clone, Copy)]
+struct Round {
+    now: Timestamp,
+    /// Whether that includes the versions of followed names.
+    ends_versions: bool,
+}
+
+impl Round {
+    /// The owners whose requests it ends, and for how long each has been expired.
+    fn due(self, all: &Requests) -> impl Iterator<Item = (&Owner, Duration)> {
+        let can_end = move |owner| self.ends_versions || !all.by_owner.get(owner).is_some_and(is_version);
+        let due = requests::expiries(all).filter(move |(owner, at)| *at < self.now && can_end(*owner));
+        due.map(move |(owner, at)| (owner, self.now.saturating_since(at)))
+    }
+}
+
+fn is_version(request: &Pin) -> bool {
+    Followed::all(&request.options).next().is_some()
 }

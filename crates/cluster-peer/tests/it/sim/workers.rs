@@ -1,7 +1,8 @@
 //! Background work that panics or fails.
 
 use super::cluster::{Cluster, cid};
-use super::peer::setup;
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
 use cluster_component::component::{Copies as _, Pins as _};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::scheduler::INJECTED_PANIC;
@@ -61,6 +62,20 @@ fn expiry_counts_as_failed_while_it_cannot_remove_a_pin() {
     });
 
     assert_eq!(states, [(true, true), (false, false)]);
+}
+
+#[test]
+fn pins_do_not_wait_for_an_absent_raft_member_to_expire() {
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
+    let options = cluster.expiring_in(300);
+    for pin in (1..=12).map(|item| Pin::new(cid(item), options.clone())) {
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    }
+
+    cluster.crash(2);
+    cluster.run(320);
+
+    assert_eq!(Vec::from_iter((1..=12).filter(|item| cluster.stored(0, *item).is_some())), [0; 0]);
 }
 
 #[test]

@@ -65,11 +65,20 @@ fn only_versions_wait_for_all_members_before_they_expire() {
     let cluster = Cluster::of(3, &setup(1, 1));
     let options = cluster.expiring_in(60);
     follow_at(&cluster, 1, 1, options.expire_at);
-    cluster.ask(0, |c| async move { c.pin(Pin::new(cid(2), options)).await }).expect("pinned");
+    let later = cluster.expiring_in(90);
+    for pin in [1, 2].map(|item| Pin::new(cid(item), later.clone())) {
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    }
     cluster.run(5);
 
     cut_off_third(&cluster);
+    cluster.run(70);
+    point(&cluster, &[0, 1, 2], 3);
+
     assert_eq!(pinned(&cluster), [1]);
+    assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, options.expire_at.trunc_secs());
+    let problems = cluster.ask(0, |c| c.health()).expect("a report").problems;
+    assert!(!problems.iter().any(|problem| problem.contains("cannot follow")), "{problems:?}");
     cluster.net.heal();
     assert_eq!(pinned(&cluster), [0; 0]);
 }
