@@ -174,6 +174,14 @@ impl IpfsConnector for Metered {
         self.inner.pins_unhashed()
     }
 
+    async fn syncs_blocks(&self) -> bool {
+        self.inner.syncs_blocks().await
+    }
+
+    async fn flush_blocks(&self) -> bool {
+        self.inner.flush_blocks().await
+    }
+
     async fn hides_blocks(&self) -> bool {
         self.inner.hides_blocks().await
     }

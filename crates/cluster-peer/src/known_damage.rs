@@ -5,8 +5,10 @@
 //!        "damaged-maybe/" sort key  → empty: the daemon can have pinned this copy, and its first check has not ended
 //!        "untraced-damage"    → true while copies without such a mark can be damaged too
 //!        "untraced-damage/daemon"  → the ID of the daemon at which the copies were checked
+//!        "untraced-damage/unsynced/" sort key  → when the daemon has stored this copy without a sync, in Unix nanoseconds
 //! ```
 
+use bytes::Bytes;
 use cluster_component::PAGE_MAX;
 use cluster_types::Cid;
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
@@ -14,6 +16,7 @@ use std::ops::Bound;
 
 const MARK: &[u8] = b"damaged/";
 const UNCHECKED: &[u8] = b"damaged-maybe/";
+const UNSYNCED: &[u8] = b"untraced-damage/unsynced/";
 
 /// The rows of each kind are from the first key to before the second.
 pub(crate) const MARK_KEYS: [&[u8]; 2] = [UNCHECKED, b"damaged0"];
@@ -45,4 +48,15 @@ pub(crate) fn mark(cid: &Cid) -> Vec<u8> {
 
 pub(crate) fn unchecked(cid: &Cid) -> Vec<u8> {
     [UNCHECKED, &cid.sort_key()].concat()
+}
+
+pub(crate) fn unsynced(cid: &Cid) -> Vec<u8> {
+    [UNSYNCED, &cid.sort_key()].concat()
+}
+
+/// The next copies after this one that the daemon has not synced, with their values. There are none at the end.
+pub(crate) fn unsynced_page(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<(Cid, Bytes)>, StoreError> {
+    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(UNSYNCED.to_vec(), unsynced)), PAGE_MAX)?;
+    let cid_in = |key: &[u8]| Cid::from_sort_key(key.strip_prefix(UNSYNCED)?).ok();
+    Ok(rows.into_iter().filter_map(|(key, value)| Some((cid_in(&key)?, value))).collect())
 }

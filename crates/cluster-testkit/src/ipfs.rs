@@ -55,6 +55,10 @@ pub struct World {
     pub uncheckable: BTreeMap<Cid, ConnectorError>,
     /// It has the tracker check new copies, like the connector of a Kubo.
     pub pins_unhashed: bool,
+    /// It syncs its blocks, as a Kubo does only if it is told to.
+    pub syncs_blocks: bool,
+    /// The connector can do that in its place.
+    pub can_flush: bool,
     /// A running collection takes all content that has no protection yet.
     pub is_collecting: bool,
     /// Whether a collection has left only the roots of what was added.
@@ -128,6 +132,8 @@ impl Default for FakeConnector {
             stuck: BTreeMap::new(),
             uncheckable: BTreeMap::new(),
             pins_unhashed: false,
+            syncs_blocks: true,
+            can_flush: false,
             is_collecting: false,
             has_only_roots: false,
             down: false,
@@ -510,6 +516,14 @@ impl IpfsConnector for FakeConnector {
 
     fn pins_unhashed(&self) -> bool {
         self.world().pins_unhashed
+    }
+
+    async fn syncs_blocks(&self) -> bool {
+        self.world().syncs_blocks
+    }
+
+    async fn flush_blocks(&self) -> bool {
+        self.called("flush".into()).is_ok_and(|world| world.can_flush)
     }
 
     fn damage(&self) -> BoxStream<'static, Damage> {

@@ -211,6 +211,17 @@ pub trait IpfsConnector: Component {
         false
     }
 
+    /// Whether the blocks of a copy outlive a power failure as soon as it is pinned, which is the default. Only a connector that
+    /// [pins unhashed](Self::pins_unhashed) is asked.
+    async fn syncs_blocks(&self) -> bool {
+        true
+    }
+
+    /// Writes the blocks of a daemon that does not sync them to its disk. Returns false if it cannot, which is the default.
+    async fn flush_blocks(&self) -> bool {
+        false
+    }
+
     /// Whether the daemon works, but refuses all reads of blocks, as [`warnings`](Self::warnings) reports. Its new copies then
     /// count without a check.
     async fn hides_blocks(&self) -> bool {

@@ -49,6 +49,10 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
+    pub(crate) fn endpoint(&self) -> &cluster_transport::Endpoint {
+        &self.address.endpoint
+    }
+
     pub(crate) fn new(address: NodeAddress, clock: Arc<dyn Clock>) -> Self {
         Self::at(Arc::new(address), clock)
     }

@@ -20,6 +20,7 @@ mod roots;
 mod sample;
 mod shards;
 mod swarm;
+mod syncing;
 mod turns;
 mod verify;
 mod watch;
@@ -113,6 +114,7 @@ pub struct IpfsHttp {
     /// listed may have become one of them. The value is the time at which the last one ended.
     collecting: RwLock<Option<Duration>>,
     turns: turns::Turns,
+    syncing: syncing::Syncing,
     triggers: AtomicU64,
     /// The networks in which the daemon may connect to the origins of a pin.
     origins: Networks,
@@ -191,6 +193,7 @@ impl IpfsHttp {
             scanning: Mutex::default(),
             collecting: RwLock::default(),
             turns: turns::Turns::default(),
+            syncing: syncing::Syncing::default(),
             triggers: AtomicU64::new(0),
             origins,
             pinned: Burst::default(),
@@ -414,6 +417,14 @@ impl IpfsConnector for IpfsHttp {
 
     fn pins_unhashed(&self) -> bool {
         true
+    }
+
+    async fn syncs_blocks(&self) -> bool {
+        self.is_set_to_sync().await
+    }
+
+    async fn flush_blocks(&self) -> bool {
+        self.sync_machine().await
     }
 
     async fn hides_blocks(&self) -> bool {

@@ -193,6 +193,7 @@ impl Integrity {
 
     /// Returns `None` if the copy is damaged or no longer needed: its status says so.
     async fn check_for_peer(&self, cid: Cid) -> Option<Check> {
+        self.wait_until_written(cid).await.ok()?;
         let begun = self.clock.now().mono;
         let pin = blocking(|| self.state.get(&cid)).ok()??;
         let (error, valid_min) = match self.check_held(&pin, &Reading::default()).await {

@@ -112,6 +112,7 @@ impl Integrity {
 
     /// Checks a copy after the daemon has pinned it again. The error says why it does not count as repaired.
     pub(crate) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
+        self.note_stored(pin.cid).await.map_err(|error| error.to_string())?;
         let verified =
             self.read_copy(pin, &Reading::default()).await.map_err(|error| format!("cannot check it: {error}"))?;
         if let Some(verified) = verified.filter(|verified| !verified.is_whole()) {
@@ -231,6 +232,7 @@ impl Integrity {
             if reports.contains(&Damage::Unknown) {
                 self.checks.forget_all();
                 self.daemon_restarted.notify_one();
+                self.unsynced.daemon_restarted.notify_one();
                 self.index.upgrade().inspect(|index| index.doubt_daemon());
                 if let Err(error) = blocking(|| self.retry_repairs()) {
                     tracing::warn!(%error, "cannot retry the repairs now");

@@ -1,7 +1,7 @@
 //! Reads and hashes the copies of this peer, and has damaged ones repaired. The tracker does the repairs, and is reached
 //! only through [`Index`].
 //!
-//! `damage` has the check of one copy, and what follows from it. There are five reasons for a check: `new_copy`, `new_daemon`, `confirming`
+//! `damage` has the check of one copy, and what follows from it. There are six reasons for a check: `new_copy`, `new_daemon`, `unsynced`, `confirming`
 //! (another peer is about to give up a copy), `scrub`, and `verifying` (a user asks).
 
 mod confirming;
@@ -9,6 +9,7 @@ mod damage;
 mod new_copy;
 mod new_daemon;
 mod scrub;
+mod unsynced;
 mod verifying;
 
 pub(crate) use damage::NOTICED;
@@ -31,6 +32,7 @@ use scrub::Scrub;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
+use unsynced::Unsynced;
 use verifying::VERIFIED_AT_ONCE;
 
 /// What the checks need from the tracker. Its methods can block.
@@ -70,7 +72,7 @@ pub(crate) struct Integrity {
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     /// The peer's datastore, also if the index is in memory.
-    durable: Arc<dyn Datastore>,
+    pub(crate) durable: Arc<dyn Datastore>,
     is_index_durable: bool,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
@@ -80,6 +82,7 @@ pub(crate) struct Integrity {
     marking: Mutex<()>,
     scrub: Scrub,
     daemon_restarted: Notify,
+    unsynced: Unsynced,
     /// The turns of the checks that users ask for.
     verifying: Semaphore,
     reads: SharedBlocking,
@@ -102,6 +105,7 @@ impl Integrity {
             marking: Mutex::default(),
             scrub: Scrub::default(),
             daemon_restarted: Notify::new(),
+            unsynced: Unsynced::default(),
             verifying: Semaphore::new(VERIFIED_AT_ONCE),
             reads: SharedBlocking::default(),
         }
@@ -110,6 +114,7 @@ impl Integrity {
     pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
         self.start_scrubs(tasks);
         tasks.spawn_until_stopped("tracker-daemon-id", Arc::clone(self).watch_daemon_id());
+        tasks.spawn_until_stopped("tracker-unsynced", Arc::clone(self).watch_unsynced());
         for _ in 0..CHECKS_AT_ONCE {
             tasks.spawn_until_stopped("tracker-check", Arc::clone(self).keep_checking());
         }

@@ -44,6 +44,7 @@ impl Integrity {
 
     /// Damage makes the next attempt a repair.
     pub(crate) async fn check_new(&self, pin: &Pin, due: DueCheck, sink: ProgressSink) -> Result<(), ClusterError> {
+        self.note_stored(pin.cid).await?;
         let verified = match self.check(pin, &Reading::paced(as_progress(sink))).await {
             Err(_) if self.connector.hides_blocks().await => {
                 // All copies are checked as soon as the daemon allows it.
@@ -89,7 +90,7 @@ impl Integrity {
         self.is_marked(cid) == Ok(false) && matches!(self.durable.get(Table::Peer, &unchecked(cid)), Ok(None))
     }
 
-    async fn with_store<T: Send + 'static>(
+    pub(super) async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Datastore) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {

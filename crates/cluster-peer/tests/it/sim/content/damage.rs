@@ -30,7 +30,10 @@ impl World {
             (setup.embeds, setup.trusts_books) = (seed % 2 == 1, trusts_books);
             setup.has_disk = seed % 4 == 3;
         });
-        world.cluster.peers.iter().for_each(|peer| peer.daemon.world().pins_unhashed = seed % 4 == 2);
+        for mut daemon in world.cluster.peers.iter().map(|peer| peer.daemon.world()) {
+            daemon.pins_unhashed = seed % 4 == 2;
+            daemon.syncs_blocks = seed % 8 != 2;
+        }
         world
     }
 

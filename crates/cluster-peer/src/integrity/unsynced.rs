@@ -1,0 +1,126 @@
+//! Covers the time in which a power failure can take the blocks of a new copy, at a daemon that does not sync them. A check reads
+//! them from memory then, and Kubo's defaults leave empty files.
+//!
+//! Each such copy has a [note](crate::known_damage) until that time is over. Meanwhile it is confirmed only after a wait, and a
+//! restart of the daemon or of this peer has it checked again.
+
+use super::Integrity;
+use super::damage::Reading;
+use crate::known_damage::{unsynced, unsynced_page};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::blocking;
+use cluster_types::store::{Batch, StoreError, Table};
+use cluster_types::{Cid, Timestamp};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify};
+
+/// Linux writes data that has waited for 30 s, and looks for it every 5 s. The rest is for the disk.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(40);
+
+/// A note stays until a restart within [`WRITTEN_WITHIN`] must have been noticed.
+const NOTED_FOR: Duration = Duration::from_secs(90);
+
+/// Less than a machine needs to start again.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Unsynced {
+    pub(super) daemon_restarted: Notify,
+    /// When the last flush that has succeeded began. Held during one.
+    flushed: Mutex<Timestamp>,
+}
+
+impl Integrity {
+    /// Call this when the daemon has stored a copy, before its check.
+    pub(super) async fn note_stored(&self, cid: Cid) -> Result<(), StoreError> {
+        if !self.connector.pins_unhashed() || self.connector.syncs_blocks().await {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        batch.put(Table::Peer, unsynced(&cid), self.clock.now().wall.unix_nanos().to_be_bytes().to_vec());
+        self.with_store(move |store| store.write(batch)).await
+    }
+
+    /// Returns when a copy is on the disk, or was lost. So its check must follow.
+    pub(super) async fn wait_until_written(&self, cid: Cid) -> Result<(), StoreError> {
+        let Some(note) = self.with_store(move |store| store.get(Table::Peer, &unsynced(&cid))).await? else {
+            return Ok(());
+        };
+        let now = self.clock.now().wall;
+        let stored_at = time_in(&note).unwrap_or(now);
+        let flush = async {
+            let mut flushed = self.unsynced.flushed.lock().await;
+            let begun = self.clock.now().wall;
+            // The second test is for a clock that was set back.
+            if stored_at < *flushed && *flushed <= begun {
+                return;
+            }
+            if self.connector.flush_blocks().await {
+                return *flushed = begun;
+            }
+            drop(flushed);
+            std::future::pending().await
+        };
+        let time_left = WRITTEN_WITHIN.saturating_sub(now.saturating_since(stored_at));
+        if !time_left.is_zero() {
+            let _either = in_time(&*self.clock, time_left, flush).await;
+        }
+        Ok(())
+    }
+
+    /// Removes the notes, after a restart with a check of their copies.
+    pub(super) async fn watch_unsynced(self: Arc<Self>) {
+        if !self.connector.pins_unhashed() || self.connector.ready().await.is_err() {
+            return;
+        }
+        let mut has_restarted = true;
+        loop {
+            // `health` reports a daemon or a datastore that fails.
+            has_restarted = self.settle_unsynced(has_restarted).await.is_err();
+            if has_restarted {
+                sleep(&*self.clock, LOOK_EVERY).await;
+            } else {
+                has_restarted =
+                    in_time(&*self.clock, LOOK_EVERY, self.unsynced.daemon_restarted.notified()).await.is_some();
+            }
+        }
+    }
+
+    async fn settle_unsynced(&self, has_restarted: bool) -> Result<(), ClusterError> {
+        // A restart during a long round must find the notes that are young now.
+        let begun = self.clock.now().wall;
+        let mut after = None;
+        loop {
+            let notes = self.with_store(move |store| unsynced_page(store, after.as_ref())).await?;
+            let Some((last, _)) = notes.last() else { return Ok(()) };
+            after = Some(*last);
+            self.connector.id().await?;
+            let mut ended = Batch::new();
+            for (cid, note) in notes {
+                if has_restarted && let Some(pin) = self.pin_with_copy(&cid).await? {
+                    match self.check_held(&pin, &Reading::default()).await {
+                        Err(error) if !error.is_blocked() => return Err(error.into()),
+                        _ => {}
+                    }
+                }
+                // A repair can have renewed it.
+                let is_same = || {
+                    blocking(|| self.durable.get(Table::Peer, &unsynced(&cid)))
+                        .is_ok_and(|now| now == Some(note.clone()))
+                };
+                if time_in(&note).is_none_or(|at| begun.saturating_since(at) > NOTED_FOR) && is_same() {
+                    ended.delete(Table::Peer, unsynced(&cid));
+                }
+            }
+            if !ended.is_empty() {
+                self.with_store(move |store| store.write(ended)).await?;
+            }
+        }
+    }
+}
+
+fn time_in(note: &[u8]) -> Option<Timestamp> {
+    Some(Timestamp::from_unix_nanos(i64::from_be_bytes(note.try_into().ok()?)))
+}
