@@ -52,6 +52,14 @@ impl<S: State> FakeConsensus<S> {
         Ok(())
     }
 
+    /// Makes a change that subscribers are not told of.
+    ///
+    /// # Errors
+    /// When the state cannot be written.
+    pub fn change_silently(&self, change: PinsetChange) -> Result<(), StateError> {
+        self.state.apply(&[change], Bytes::new()).map(drop)
+    }
+
     /// Sends a `Resync` to all subscribers, as if they had been too slow.
     pub fn request_resync(&self) {
         let _nobody_listens = self.changes.send(PinsetChange::Resync);

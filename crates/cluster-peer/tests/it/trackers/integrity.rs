@@ -361,6 +361,79 @@ async fn a_new_copy_counts_only_after_its_check_also_if_that_fails_or_is_cut_by_
 }
 
 #[tokio::test]
+async fn a_comparison_unpins_nothing_for_a_removal_that_is_not_synced() {
+    for make in BOTH {
+        let (world, _) = holding(1).await;
+        let (_tracker, _tasks) = world.start(make).await;
+        pass(&world, 1).await;
+        world.consensus.change_silently(PinsetChange::Unpinned(cid(0))).expect("written");
+
+        for error in [Some(StoreError::Closed("the disk hangs".into())), None] {
+            world.store.break_syncs(error.clone());
+            world.consensus.request_resync();
+            pass(&world, 70).await;
+            assert_eq!(world.daemon.holds(&cid(0)).is_some(), error.is_some());
+        }
+    }
+}
+
+/// A world whose daemon has just stored pin 0 without a sync. No other daemon has it.
+async fn with_unsynced_copy(make: fn(Parts) -> TrackerComponent) -> (World, Arc<dyn PinTracker>, TaskScope) {
+    let (world, is_elsewhere) = holding(0).await;
+    world.daemon.world().pins_unhashed = true;
+    world.daemon.world().syncs_blocks = false;
+    let (tracker, tasks) = world.start(make).await;
+    pass(&world, 1).await;
+    world.consensus.log_pin(pin(0, "p")).await.expect("pinned");
+    pass(&world, 1).await;
+    is_elsewhere.store(false, Ordering::SeqCst);
+    (world, tracker, tasks)
+}
+
+#[tokio::test]
+async fn a_copy_that_the_daemon_has_not_synced_is_confirmed_only_after_a_flush_or_a_wait() {
+    for can_flush in [false, true] {
+        let (world, tracker, _tasks) = with_unsynced_copy(on_disk).await;
+        world.daemon.world().can_flush = can_flush;
+
+        let (_, is_waiting) = confirm(&world, &tracker, 1).await;
+        pass(&world, 30).await;
+        assert_eq!((is_waiting, reads(&world)), (!can_flush, 1 + usize::from(can_flush)));
+        pass(&world, 10).await;
+
+        assert_eq!((confirm(&world, &tracker, 1).await, reads(&world)), ((TrackerStatus::PINNED, false), 2));
+    }
+}
+
+#[tokio::test]
+async fn a_restart_has_the_copies_checked_again_that_the_daemon_has_just_stored_without_a_sync() {
+    for (make, age) in BOTH.into_iter().flat_map(|make| [(make, 30), (make, 120)]) {
+        let (world, _, tasks) = with_unsynced_copy(make).await;
+        pass(&world, age).await;
+        tasks.stop().await;
+        world.daemon.corrupt(cid(0));
+
+        let (tracker, _tasks) = world.start(make).await;
+        pass(&world, 5).await;
+
+        assert_eq!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED), age == 30, "{age}");
+    }
+}
+
+#[tokio::test]
+async fn such_a_copy_is_also_checked_again_after_a_long_absence_of_the_daemon() {
+    let (world, tracker, _tasks) = with_unsynced_copy(on_disk).await;
+    world.daemon.set_down(true);
+    pass(&world, 300).await;
+    world.daemon.corrupt(cid(0));
+
+    world.daemon.set_down(false);
+    pass(&world, 15).await;
+
+    assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+}
+
+#[tokio::test]
 async fn a_change_of_options_reads_a_copy_again_only_if_the_daemon_has_lost_its_pin() {
     for make in BOTH {
         let (world, _) = holding(0).await;
