@@ -48,19 +48,12 @@ impl TrackerShell {
                 }
                 !stands_as(row.as_ref(), self.aim_of(pin.as_ref()))
             });
-            let is_pinned = |pin: Option<&Pin>| matches!(self.aim_of(pin), Aim::Pinned(_));
-            let differs = Vec::from_iter(differs.map(|(cid, pin, row)| (cid, row.is_some(), is_pinned(pin.as_ref()))));
+            let differs: Vec<Cid> = differs.map(|(cid, ..)| cid).collect();
             self.note_failed(&failed)?;
-            // The pinset shows a change before its sync, and a power failure would bring the pin back without its content.
-            if differs.iter().any(|(_, has_row, was_pinned)| *has_row && !was_pinned) {
-                blocking(|| self.integrity.durable.sync())?;
-            }
             let mut unread = Ok(());
             // The pinset may have changed since the scan, so each pin that differs is read again. `apply` takes the
             // events while it holds the lock of the machine, so later changes reach the machine after these events.
-            self.apply(differs.into_iter().filter_map(|(cid, _, was_pinned)| match self.state.get(&cid) {
-                // That change is reported when it is synced.
-                Ok(pin) if was_pinned && !is_pinned(pin.as_ref()) => None,
+            self.apply(differs.into_iter().filter_map(|cid| match self.state.get(&cid) {
                 Ok(pin) => Some(Event::Compare(cid, self.aim_of(pin.as_ref()))),
                 // A damaged pin is skipped, so that the others can still be compared.
                 Err(StateError::Damaged { .. }) => None,

@@ -415,7 +415,7 @@ impl TrackerShell {
         if !self.backlog.wait(&*self.parts.consensus, &*self.parts.clock).await {
             return Err(WorkError::Postponed(format!("{KEPT}: waiting for the changes that this peer has missed")));
         }
-        let pin = self.read_about(*cid, |this, cid| this.state.get(cid)).await.map_err(failure)?;
+        let pin = self.synced_pin(*cid).await?;
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {
             return Err(WorkError::Postponed(PINNED_MEANWHILE.into()));
@@ -447,6 +447,18 @@ impl TrackerShell {
             }
             unpinned => Ok(unpinned.map_err(failure)?),
         }
+    }
+
+    /// The pinset shows a change before its sync. After a power failure, a removed pin would be back without its content.
+    async fn synced_pin(self: &Arc<Self>, cid: Cid) -> Result<Option<Pin>, WorkError> {
+        let read = async || self.read_about(cid, |this, cid| this.state.get(cid)).await.map_err(failure);
+        let pin = read().await?;
+        match blocking(|| self.integrity.durable.sync()) {
+            // Unpins make room.
+            Ok(()) | Err(StoreError::Full(_)) => {}
+            Err(error) => return Err(WorkError::Postponed(format!("{KEPT}: {error}"))),
+        }
+        if read().await? == pin { Ok(pin) } else { Err(WorkError::Postponed(PINNED_MEANWHILE.into())) }
     }
 
     /// Begins a span for the work on a pin. Its start is the time when the pin was queued.

@@ -361,7 +361,7 @@ async fn a_new_copy_counts_only_after_its_check_also_if_that_fails_or_is_cut_by_
 }
 
 #[tokio::test]
-async fn a_comparison_unpins_nothing_for_a_removal_that_is_not_synced() {
+async fn nothing_is_unpinned_for_a_removal_that_is_not_synced() {
     for make in BOTH {
         let (world, _) = holding(1).await;
         let (_tracker, _tasks) = world.start(make).await;
