@@ -47,7 +47,7 @@ const EXAMINED_AT_ONCE: usize = 1_000;
 const NO_MAJORITY: &str = "most members do not answer, so this peer lets no pins expire";
 
 const NAME_UNCONFIRMED: &str = "expired versions of a followed name stay until all members answer, because one can have renewed the \
-                                name: start those that are down, or remove them with `ipfs-cluster-ctl peers rm`";
+                                name: start those that are down, and the daemons of Go peers, or remove them with `ipfs-cluster-ctl peers rm`";
 
 impl MainCluster {
     /// Notes when a pin expires; shards expire with their meta pin. Followed names and sharded content are noted
