@@ -75,6 +75,14 @@ pub trait PinTracker: Component {
         Confirmation { copies: self.holds(request.cids).await, ..Confirmation::default() }
     }
 
+    /// Returns when the copies that count now are on the disk of the daemon. By default they are.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    async fn await_written(&self) -> Result<(), TrackerError> {
+        Ok(())
+    }
+
     /// Checks this peer's copies of these pins now, or all its copies if there are no CIDs, and waits for the repair of
     /// damaged ones. `None` if this tracker cannot do that, which is the default.
     fn verify(&self, _cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {

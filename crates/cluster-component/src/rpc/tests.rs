@@ -59,6 +59,7 @@ fn method_policies_match_the_reference() {
         "Cluster.AwaitedMembers",
         "PinTracker.Holds",
         "PinTracker.Confirm",
+        "PinTracker.AwaitWritten",
         "Cluster.PinVersions",
         "Accounts.StandingOf",
         "Consensus.PublicMessage",

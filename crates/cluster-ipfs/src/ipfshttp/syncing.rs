@@ -28,7 +28,12 @@ impl IpfsHttp {
             Err(error) if error.refusal().is_some() => false,
             Err(_) => return false,
         };
-        *self.syncing.answer.lock() = Some((run, syncs));
+        if self.syncing.answer.lock().replace((run, syncs)).is_none() && !syncs {
+            tracing::warn!(
+                "the IPFS daemon is not known to sync its blocks, so a power failure or a failing disk can take its latest ones: set \
+                 \"sync\": true in its Datastore.Spec, and restart it"
+            );
+        }
         syncs
     }
 

@@ -74,7 +74,7 @@ impl MainCluster {
             true => self.depending_on_reference(peer).await?.pop_first(),
             false => self.scattered_at(peer).await?,
         };
-        let Some(pin) = needing else { return Ok(()) };
+        let Some(pin) = needing else { return self.await_written_except(&[peer].into()).await };
         Err(ClusterError::Invalid(format!(
             "nothing was collected, because {kind} would remove what it has of {pin}, or of a version that this \
              replaces: wait until that pin has a copy, or unpin it"

@@ -8,14 +8,18 @@ use crate::former::{self, List};
 use crate::pintracker::Held;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{PinTracker, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_settled;
 use cluster_core::pinset::replaced::Replacements;
 use cluster_types::{Cid, PeerId, Pin, PinType, Placement};
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) const BEHIND: &str = "a member that does not answer, or a Go peer that lists other pins, can have restored or renewed a \
                                  pin: retry, start and connect it, or if its data is lost, remove it with \
@@ -23,6 +27,9 @@ pub(super) const BEHIND: &str = "a member that does not answer, or a Go peer tha
 
 /// How many roots the daemon is asked for at a time.
 const LOOKUPS_AT_ONCE: usize = 8;
+
+/// More than a peer waits for a daemon that does not sync.
+const WRITTEN_MAX: Duration = Duration::from_secs(60);
 
 impl MainCluster {
     /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
@@ -51,7 +58,11 @@ impl MainCluster {
             let pins = Arc::clone(&self.state).list().err_into();
             let this = Arc::clone(&self);
             // Last, because the tracker must have noticed what the daemon has lost.
-            let end = async move { this.check_no_orphans().await.map(|()| unpinned) };
+            let not_counted = Arc::clone(&unproven);
+            let end = async move {
+                this.check_no_orphans().await?;
+                this.await_written_except(&not_counted).await.map(|()| unpinned)
+            };
             let unconfirmed = pins.and_then(move |page| {
                 Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements), Arc::clone(&unproven))
             });
@@ -61,6 +72,27 @@ impl MainCluster {
             Ok::<_, ClusterError>(lists.chain(stream::once(end)))
         };
         stream::once(lists).try_flatten().boxed()
+    }
+
+    /// Waits until the copies that have counted so far are on their disks. A power failure must not take them after a
+    /// collection has removed what they replace.
+    pub(super) async fn await_written_except(&self, unproven: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
+        let wait = async |peer: PeerId| {
+            let asking = self.parts.rpc.call::<PinTracker::AwaitWritten>(Target::Peer(peer), ());
+            let cause = match in_time(&*self.parts.clock, WRITTEN_MAX, asking).await {
+                Some(Ok(())) => return Ok(()),
+                Some(Err(error)) if error.is_unknown_call() => return Ok(()),
+                Some(Err(error)) => error.to_string(),
+                None => "a disk of its machine can hang".to_owned(),
+            };
+            let title = self.roster.title(&peer);
+            Err(ClusterError::Invalid(format!(
+                "{title} does not say that its latest copies are on its disk ({cause}): retry"
+            )))
+        };
+        let me = self.parts.rpc.me();
+        let others = &self.roster.relied_on_except(me).await? - unproven;
+        try_join_all(others.into_iter().chain([me]).map(wait)).await.map(drop)
     }
 
     /// The members whose statuses prove nothing now, except for one.

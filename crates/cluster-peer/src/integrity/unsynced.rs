@@ -1,8 +1,8 @@
 //! Covers the time in which a power failure can take the blocks of a new copy, at a daemon that does not sync them. A check reads
 //! them from memory then, and Kubo's defaults leave empty files.
 //!
-//! Each such copy has a [note](crate::known_damage) until that time is over. Meanwhile it is confirmed only after a wait, and a
-//! restart of the daemon or of this peer has it checked again.
+//! Each such copy has a [note](crate::known_damage) until that time is over. Meanwhile confirmations and collections wait for it,
+//! and a restart of the daemon or of this peer has it checked again.
 
 use super::Integrity;
 use super::damage::Reading;
@@ -45,29 +45,42 @@ impl Integrity {
 
     /// Returns when a copy is on the disk, or was lost. So its check must follow.
     pub(super) async fn wait_until_written(&self, cid: Cid) -> Result<(), StoreError> {
-        let Some(note) = self.with_store(move |store| store.get(Table::Peer, &unsynced(&cid))).await? else {
-            return Ok(());
-        };
-        let now = self.clock.now().wall;
-        let stored_at = time_in(&note).unwrap_or(now);
-        let flush = async {
-            let mut flushed = self.unsynced.flushed.lock().await;
-            let begun = self.clock.now().wall;
-            // The second test is for a clock that was set back.
-            if stored_at < *flushed && *flushed <= begun {
-                return;
-            }
-            if self.connector.flush_blocks().await {
-                return *flushed = begun;
-            }
-            drop(flushed);
-            std::future::pending().await
-        };
-        let time_left = WRITTEN_WITHIN.saturating_sub(now.saturating_since(stored_at));
-        if !time_left.is_zero() {
-            let _either = in_time(&*self.clock, time_left, flush).await;
+        if let Some(note) = self.with_store(move |store| store.get(Table::Peer, &unsynced(&cid))).await? {
+            self.wait_for_disk(time_in(&note).unwrap_or(self.clock.now().wall)).await;
         }
         Ok(())
+    }
+
+    /// The same for all copies that count now.
+    pub(crate) async fn wait_until_all_written(&self) -> Result<(), StoreError> {
+        let mut latest = None;
+        let mut after = None;
+        while self.connector.pins_unhashed() {
+            let notes = self.with_store(move |store| unsynced_page(store, after.as_ref())).await?;
+            let Some((last, _)) = notes.last() else { break };
+            after = Some(*last);
+            latest = latest.max(notes.iter().filter_map(|(_, note)| time_in(note)).max());
+        }
+        if let Some(stored_at) = latest {
+            self.wait_for_disk(stored_at).await;
+        }
+        Ok(())
+    }
+
+    /// A flush has no deadline: while it hangs, so can the writes.
+    async fn wait_for_disk(&self, stored_at: Timestamp) {
+        let mut flushed = self.unsynced.flushed.lock().await;
+        let begun = self.clock.now().wall;
+        // The second test is for a clock that was set back.
+        if stored_at < *flushed && *flushed <= begun {
+            return;
+        }
+        if self.connector.flush_blocks().await {
+            *flushed = begun;
+        } else {
+            drop(flushed);
+            sleep(&*self.clock, WRITTEN_WITHIN.saturating_sub(begun.saturating_since(stored_at))).await;
+        }
     }
 
     /// Removes the notes, after a restart with a check of their copies.

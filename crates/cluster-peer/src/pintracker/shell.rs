@@ -624,6 +624,10 @@ impl PinTracker for TrackerComponent {
         self.0.integrity.confirm(request, copies).await
     }
 
+    async fn await_written(&self) -> Result<(), TrackerError> {
+        Ok(self.0.integrity.wait_until_all_written().await?)
+    }
+
     fn verify(&self, cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {
         Some(Arc::clone(&self.0.integrity).verify(self.0.tasks(), cids))
     }

@@ -80,6 +80,24 @@ fn sim_a_root_that_cannot_be_read_holds_up_collections_and_drains_while_its_pin_
 }
 
 #[test]
+fn a_collection_waits_until_the_latest_copies_of_all_members_are_on_their_disks() {
+    for holder in [0, 1] {
+        let cluster = Cluster::of(2, &setup(1, 1));
+        let mut daemon = cluster.peers[holder].daemon.world();
+        (daemon.pins_unhashed, daemon.syncs_blocks) = (true, false);
+        drop(daemon);
+        let pin = Pin { allocations: vec![cluster.id(holder)], ..Pin::new(root(0), PinOptions::default()) };
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+        cluster.run(5);
+
+        let begun = cluster.scheduler.now();
+        cluster.ask(0, |c| c.roots().try_concat()).expect("listed");
+
+        assert!((34..38).contains(&(cluster.scheduler.now() - begun).as_secs()), "{holder}");
+    }
+}
+
+#[test]
 fn a_failed_download_has_a_copy_read_again_that_was_confirmed_for_a_move() {
     let cluster = Cluster::of(2, &setup(1, 1));
     let cid = cluster.pin_at(0, 1, cluster.id(0)).cid;
