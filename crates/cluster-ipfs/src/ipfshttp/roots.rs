@@ -10,7 +10,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster, PinTracker, Target};
 use cluster_types::copies::CopyState;
 use cluster_types::integrity::{ConfirmRequest, NOT_KNOWN};
-use cluster_types::{Cid, IpfsPinStatus, PinInfoShort, TrackerStatus};
+use cluster_types::{Cid, IpfsPinStatus, PinInfo, TrackerStatus};
 use futures::{FutureExt, TryStreamExt};
 use std::time::Duration;
 
@@ -70,15 +70,18 @@ impl IpfsHttp {
         let has_started = *self.are_roots_unknown.borrow();
         // A tracker without an index on disk begins with all its copies queued.
         let own = if has_started { TrackerStatus::PINNED | TrackerStatus::PIN_QUEUED } else { TrackerStatus::PINNED };
-        let statuses = own | TrackerStatus::REMOTE;
-        let is_here = |it: &PinInfoShort| {
-            it.status != TrackerStatus::REMOTE || CopyState::of(it.status, &it.error) == CopyState::Kept
+        // A check of the latest copies can have found one damaged before this pass.
+        let statuses = TrackerStatus::REMOTE
+            | if has_started { own | TrackerStatus::PIN_ERROR | TrackerStatus::PINNING } else { own };
+        let is_here = |PinInfo { cid, status, .. }: &PinInfo| match status.status {
+            TrackerStatus::REMOTE => CopyState::of(status.status, &status.error) == CopyState::Kept,
+            other => own.intersects(other) || self.damaged.contains(cid),
         };
         // A list of the daemon's pins would hold up its changes for the whole pass.
         let mut pages = self.rpc.stream::<Cluster::StatusAllLocal>(Target::Local, statuses);
         let mut count = 0_u32;
         while let Some(page) = pages.try_next().await? {
-            for cid in page.into_iter().filter(|info| is_here(&info.status)).map(|info| info.cid) {
+            for cid in page.into_iter().filter(is_here).map(|info| info.cid) {
                 count = count.saturating_add(1);
                 // Later, the daemon answers that from a cache.
                 if has_started && self.has_block(&cid).await == Ok(true) {
