@@ -8,6 +8,7 @@ use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastChec
 use cluster_types::{Cid, Holding, Pin, PinInfo, Surplus, TrackerStatus};
 use futures::StreamExt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Makes the IPFS daemon pin what the pinset allocates to this peer, and knows the status of each CID.
 #[async_trait]
@@ -75,12 +76,13 @@ pub trait PinTracker: Component {
         Confirmation { copies: self.holds(request.cids).await, ..Confirmation::default() }
     }
 
-    /// Returns when the copies that count now are on the disk of the daemon. By default they are.
+    /// Waits until the copies that have counted within this time are on the disk of the daemon, which by default they are.
+    /// Returns false if one was lost before.
     ///
     /// # Errors
-    /// When the store cannot be read.
-    async fn await_written(&self) -> Result<(), TrackerError> {
-        Ok(())
+    /// When the store cannot be read, or the daemon does not answer.
+    async fn await_written(&self, _within: Duration) -> Result<bool, TrackerError> {
+        Ok(true)
     }
 
     /// Checks this peer's copies of these pins now, or all its copies if there are no CIDs, and waits for the repair of

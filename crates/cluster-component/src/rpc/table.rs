@@ -54,6 +54,7 @@ use cluster_types::{
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::sync::Arc;
+use std::time::Duration;
 
 macro_rules! rpc_table {
     ($( $(#[doc = $service_doc:literal])* $service:ident {
@@ -498,8 +499,8 @@ rpc_table! {
         Open unary Holds (Vec<CidOf>) -> Vec<Holding> = |c, cids| async move { value(c.tracker.holds(cids).await).await };
         /// The same, after the copies were read and hashed.
         Open unary Confirm (ConfirmRequest) -> Confirmation = |c, request| async move { value(c.tracker.confirm(request).await).await };
-        /// Returns when the copies that this peer has reported are on its disk.
-        Open unary AwaitWritten (()) -> () = |c, ()| c.tracker.await_written();
+        /// Whether the copies that this peer has reported within so many milliseconds have reached its disk. It waits for that.
+        Open unary AwaitWritten (u64) -> bool = |c, millis| c.tracker.await_written(Duration::from_millis(millis));
         /// Checks this peer's copies of these pins; without CIDs, all of them.
         Trusted stream Verify (Vec<CidOf>) -> CopyCheck = |c, cids| verify(&*c.tracker, cids);
         /// When this peer last found its copy of a pin whole.

@@ -30,8 +30,8 @@ impl IpfsHttp {
         };
         if self.syncing.answer.lock().replace((run, syncs)).is_none() && !syncs {
             tracing::warn!(
-                "the IPFS daemon is not known to sync its blocks, so a power failure or a failing disk can take its latest ones: set \
-                 \"sync\": true in its Datastore.Spec, and restart it"
+                "the IPFS daemon is not known to sync its blocks, so a power failure or a failing disk can take its latest ones: stop \
+                 it, and set \"sync\": true in its Datastore.Spec"
             );
         }
         syncs

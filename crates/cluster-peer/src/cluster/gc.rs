@@ -62,6 +62,7 @@ impl MainCluster {
 
     /// Fails if a peer of the reference, or of an earlier build, would collect what this one keeps.
     async fn check_collectable_for(&self, peer: PeerId, is_reference: bool) -> Result<(), ClusterError> {
+        let begun = self.parts.clock.now().mono;
         let kind = if is_reference { "a Go peer" } else { "an earlier build" };
         if let Some(Waiting { reason, .. }) = self.trash_needed_at(peer).await? {
             return Err(ClusterError::Invalid(format!("nothing was collected at {kind}, because {reason}")));
@@ -74,7 +75,7 @@ impl MainCluster {
             true => self.depending_on_reference(peer).await?.pop_first(),
             false => self.scattered_at(peer).await?,
         };
-        let Some(pin) = needing else { return self.await_written_except(&[peer].into()).await };
+        let Some(pin) = needing else { return self.await_written_except(&[peer].into(), begun).await };
         Err(ClusterError::Invalid(format!(
             "nothing was collected, because {kind} would remove what it has of {pin}, or of a version that this \
              replaces: wait until that pin has a copy, or unpin it"

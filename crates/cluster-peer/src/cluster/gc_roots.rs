@@ -38,6 +38,7 @@ impl MainCluster {
     pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_for_only_pinset().await?;
+            let begun = self.parts.clock.now().mono;
             // First, because the other lists must have the changes that this brings.
             let is_behind = self.can_lack_changes().await;
             let missing = self.roster.missing().await?;
@@ -61,7 +62,7 @@ impl MainCluster {
             let not_counted = Arc::clone(&unproven);
             let end = async move {
                 this.check_no_orphans().await?;
-                this.await_written_except(&not_counted).await.map(|()| unpinned)
+                this.await_written_except(&not_counted, begun).await.map(|()| unpinned)
             };
             let unconfirmed = pins.and_then(move |page| {
                 Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements), Arc::clone(&unproven))
@@ -74,16 +75,22 @@ impl MainCluster {
         stream::once(lists).try_flatten().boxed()
     }
 
-    /// Waits until the copies that have counted so far are on their disks. A power failure must not take them after a
+    /// Waits until the copies that have counted `since` a time of the steady clock are on their disks. A power failure must not take them after a
     /// collection has removed what they replace.
-    pub(super) async fn await_written_except(&self, unproven: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
+    pub(super) async fn await_written_except(
+        &self,
+        unproven: &BTreeSet<PeerId>,
+        since: Duration,
+    ) -> Result<(), ClusterError> {
+        let millis = u64::try_from(self.parts.clock.now().mono.saturating_sub(since).as_millis()).unwrap_or(u64::MAX);
         let wait = async |peer: PeerId| {
-            let asking = self.parts.rpc.call::<PinTracker::AwaitWritten>(Target::Peer(peer), ());
+            let asking = self.parts.rpc.call::<PinTracker::AwaitWritten>(Target::Peer(peer), millis);
             let cause = match in_time(&*self.parts.clock, WRITTEN_MAX, asking).await {
-                Some(Ok(())) => return Ok(()),
+                Some(Ok(true)) => return Ok(()),
+                Some(Ok(false)) => "it has lost some in a restart".to_owned(),
                 Some(Err(error)) if error.is_unknown_call() => return Ok(()),
                 Some(Err(error)) => error.to_string(),
-                None => "a disk of its machine can hang".to_owned(),
+                None => "it is still checking them after a restart, or a disk of its machine hangs".to_owned(),
             };
             let title = self.roster.title(&peer);
             Err(ClusterError::Invalid(format!(

@@ -232,7 +232,7 @@ impl Integrity {
             if reports.contains(&Damage::Unknown) {
                 self.checks.forget_all();
                 self.daemon_restarted.notify_one();
-                self.unsynced.daemon_restarted.notify_one();
+                self.doubt_unsynced();
                 self.index.upgrade().inspect(|index| index.doubt_daemon());
                 if let Err(error) = blocking(|| self.retry_repairs()) {
                     tracing::warn!(%error, "cannot retry the repairs now");

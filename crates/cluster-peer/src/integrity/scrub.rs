@@ -103,7 +103,7 @@ impl Integrity {
     pub(crate) fn scrub_progress(&self) -> ScrubProgress {
         let mut progress = ScrubProgress::default();
         progress.is_enabled = !self.scrub_interval.get().is_zero();
-        progress.has_untraced_damage = *lock_blocking(&self.scrub.findings) > 0;
+        progress.has_untraced_damage = *lock_blocking(&self.scrub.findings) > 0 || self.is_checking_unsynced();
         let Some(stored) = *self.scrub.stored.lock() else { return progress };
         progress.last_pass_at = stored.last.map(|(_, ended)| ended);
         progress.running_since = stored.current.map(|pass| pass.began_at);

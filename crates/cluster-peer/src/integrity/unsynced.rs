@@ -7,14 +7,15 @@
 use super::Integrity;
 use super::damage::Reading;
 use crate::known_damage::{unsynced, unsynced_page};
-use cluster_component::errors::ClusterError;
+use cluster_component::errors::{ClusterError, TrackerError};
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::blocking;
 use cluster_types::store::{Batch, StoreError, Table};
 use cluster_types::{Cid, Timestamp};
+use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, watch};
 
 /// Linux writes data that has waited for 30 s, and looks for it every 5 s. The rest is for the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(40);
@@ -24,10 +25,19 @@ const NOTED_FOR: Duration = Duration::from_secs(90);
 
 /// Less than a machine needs to start again.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// A shorter check ends while a health report waits for the roots.
+const REPORTED_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Unsynced {
-    pub(super) daemon_restarted: Notify,
+    /// When a restart was noticed, until the noted copies are checked again. These times are those of the steady clock.
+    doubted_at: watch::Sender<Option<Duration>>,
+    /// Since when that check reads them.
+    reading_since: parking_lot::Mutex<Option<Duration>>,
+    /// When it has last found a damaged one.
+    lost_at: parking_lot::Mutex<Option<Duration>>,
     /// When the last flush that has succeeded began. Held during one.
     flushed: Mutex<Timestamp>,
 }
@@ -51,8 +61,9 @@ impl Integrity {
         Ok(())
     }
 
-    /// The same for all copies that count now.
-    pub(crate) async fn wait_until_all_written(&self) -> Result<(), StoreError> {
+    /// The same for all copies that have counted within this time. Returns false if one was lost.
+    pub(crate) async fn wait_until_all_written(&self, within: Duration) -> Result<bool, TrackerError> {
+        let since = self.clock.now().mono.saturating_sub(within);
         let mut latest = None;
         let mut after = None;
         while self.connector.pins_unhashed() {
@@ -63,8 +74,11 @@ impl Integrity {
         }
         if let Some(stored_at) = latest {
             self.wait_for_disk(stored_at).await;
+            // Its machine can have failed meanwhile.
+            self.connector.id().await.map_err(TrackerError::Daemon)?;
+            let _the_sender_is_ours = self.unsynced.doubted_at.subscribe().wait_for(Option::is_none).await.is_ok();
         }
-        Ok(())
+        Ok(self.unsynced.lost_at.lock().is_none_or(|at| at < since))
     }
 
     /// A flush has no deadline: while it hangs, so can the writes.
@@ -83,22 +97,45 @@ impl Integrity {
         }
     }
 
+    /// Call this at a start, and when the daemon can have been restarted.
+    pub(super) fn doubt_unsynced(&self) {
+        if self.connector.pins_unhashed() {
+            self.unsynced.doubted_at.send_replace(Some(self.clock.now().mono));
+        }
+    }
+
+    pub(super) fn is_checking_unsynced(&self) -> bool {
+        self.unsynced.reading_since.lock().is_some_and(|since| self.clock.now().mono >= since + REPORTED_AFTER)
+    }
+
     /// Removes the notes, after a restart with a check of their copies.
     pub(super) async fn watch_unsynced(self: Arc<Self>) {
-        if !self.connector.pins_unhashed() || self.connector.ready().await.is_err() {
-            return;
-        }
-        let mut has_restarted = true;
-        loop {
+        let mut doubts = self.unsynced.doubted_at.subscribe();
+        while self.connector.pins_unhashed() {
+            let doubt = *doubts.borrow();
+            let settled = self.settle_unsynced(doubt.is_some()).await;
+            *self.unsynced.reading_since.lock() = None;
             // `health` reports a daemon or a datastore that fails.
-            has_restarted = self.settle_unsynced(has_restarted).await.is_err();
-            if has_restarted {
-                sleep(&*self.clock, LOOK_EVERY).await;
-            } else {
-                has_restarted =
-                    in_time(&*self.clock, LOOK_EVERY, self.unsynced.daemon_restarted.notified()).await.is_some();
+            if settled.is_err() {
+                self.doubt_unsynced();
+                sleep(&*self.clock, RETRY_AFTER).await;
+                continue;
             }
+            self.unsynced.doubted_at.send_if_modified(|now| now.take_if(|at| Some(*at) == doubt).is_some());
+            in_time(&*self.clock, LOOK_EVERY, doubts.wait_for(Option::is_some).map(drop)).await;
         }
+    }
+
+    async fn check_again(&self, cid: &Cid) -> Result<(), ClusterError> {
+        let Some(pin) = self.pin_with_copy(cid).await? else { return Ok(()) };
+        self.unsynced.reading_since.lock().get_or_insert(self.clock.now().mono);
+        match self.check_held(&pin, &Reading::default()).await {
+            Ok(Some(verified)) if !verified.is_whole() => *self.unsynced.lost_at.lock() = Some(self.clock.now().mono),
+            // All copies are checked when the daemon allows that again.
+            Err(error) if !error.is_blocked() && !self.connector.hides_blocks().await => return Err(error.into()),
+            _ => {}
+        }
+        Ok(())
     }
 
     async fn settle_unsynced(&self, has_restarted: bool) -> Result<(), ClusterError> {
@@ -112,11 +149,8 @@ impl Integrity {
             self.connector.id().await?;
             let mut ended = Batch::new();
             for (cid, note) in notes {
-                if has_restarted && let Some(pin) = self.pin_with_copy(&cid).await? {
-                    match self.check_held(&pin, &Reading::default()).await {
-                        Err(error) if !error.is_blocked() => return Err(error.into()),
-                        _ => {}
-                    }
+                if has_restarted {
+                    self.check_again(&cid).await?;
                 }
                 // A repair can have renewed it.
                 let is_same = || {

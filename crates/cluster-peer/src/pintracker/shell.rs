@@ -624,8 +624,8 @@ impl PinTracker for TrackerComponent {
         self.0.integrity.confirm(request, copies).await
     }
 
-    async fn await_written(&self) -> Result<(), TrackerError> {
-        Ok(self.0.integrity.wait_until_all_written().await?)
+    async fn await_written(&self, within: Duration) -> Result<bool, TrackerError> {
+        self.0.integrity.wait_until_all_written(within).await
     }
 
     fn verify(&self, cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {

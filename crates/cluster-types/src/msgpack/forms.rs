@@ -192,6 +192,7 @@ as_json! {
     TrashQuery, "search in the trash";
     Size, "size";
     Timestamp, "time";
+    u64, "number";
     bool, "answer";
 }
 

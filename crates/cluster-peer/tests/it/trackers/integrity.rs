@@ -1,6 +1,7 @@
 //! Tests the checks of copies, and the repair of damaged ones.
 
 use super::*;
+use cluster_component::ports::in_time;
 use cluster_testkit::ipfs::COPY_BYTES;
 use cluster_types::copies::PeerCopy;
 use cluster_types::integrity::{CheckResult, ConfirmRequest, DAMAGED};
@@ -417,6 +418,41 @@ async fn a_restart_has_the_copies_checked_again_that_the_daemon_has_just_stored_
         pass(&world, 5).await;
 
         assert_eq!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED), age == 30, "{age}");
+    }
+}
+
+#[tokio::test]
+async fn such_copies_are_not_called_written_if_their_daemon_fails_during_the_wait() {
+    for returns in [false, true] {
+        let (world, tracker, _tasks) = with_unsynced_copy(on_disk).await;
+        let fail = async {
+            pass(&world, 5).await;
+            world.daemon.set_down(true);
+            world.daemon.corrupt(cid(0));
+            pass(&world, 15).await;
+            world.daemon.set_down(!returns);
+            pass(&world, 30).await;
+        };
+
+        let (written, ()) = tokio::join!(tracker.await_written(Duration::ZERO), fail);
+
+        assert_eq!(written.ok(), returns.then_some(false));
+    }
+}
+
+#[tokio::test]
+async fn such_copies_are_in_doubt_while_they_are_checked_again() {
+    let (world, _, tasks) = with_unsynced_copy(on_disk).await;
+    tasks.stop().await;
+    world.daemon.hold_checks(cid(0), true);
+    let (tracker, _tasks) = world.start(on_disk).await;
+    let mut written = tracker.await_written(Duration::ZERO);
+
+    for is_held in [true, false] {
+        world.daemon.hold_checks(cid(0), is_held);
+        let ((), answer) =
+            tokio::join!(pass(&world, 50), in_time(&*world.clock, Duration::from_secs(45), &mut written));
+        assert_eq!((tracker.scrub().has_untraced_damage, answer), (is_held, (!is_held).then_some(Ok(true))));
     }
 }
 
