@@ -89,6 +89,8 @@ impl MainCluster {
             return Ok(None);
         }
         let mut members = self.roster.quorum().await?.present;
+        // After a start, a merge can come before their pings.
+        members.extend(&self.roster.voters().await? & &BTreeSet::from_iter(self.parts.network.connected()));
         members.retain(|member| !self.parts.rpc.is_silent(member));
         Ok(Some(members))
     }
