@@ -332,6 +332,8 @@ fn proc_a_holder_that_has_missed_the_expiry_of_a_pin_keeps_it_next_to_a_peer_of_
     }
     peers[0] = places[0].start();
     lists(&peers[0], 0);
+    // It was down for longer than the bridge waits for an absent peer.
+    until(&peers[0], &["--enc", "json", "state"], |state| state.contains(&first.id));
 
     until(&peers[0], &["ipfs", "gc", "--local"], |collected| collected.contains(&removed));
 
