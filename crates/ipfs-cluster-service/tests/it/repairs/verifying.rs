@@ -70,6 +70,8 @@ fn proc_a_damaged_only_copy_does_not_count_while_its_peer_drains() {
             until(cluster.peer(1), &["status", &cid], |status| status.contains("the copy is damaged"));
         }
 
+        // Its name comes with a ping.
+        until(cluster.peer(0), &["health"], |health| health.contains("| peer1 |"));
         cluster.ctl(0, &["peers", "drain", "peer1"]);
 
         until(cluster.peer(0), &["explain", &cid], |text| text.contains("although it is damaged"));
