@@ -55,9 +55,9 @@ pub struct World {
     pub uncheckable: BTreeMap<Cid, ConnectorError>,
     /// It has the tracker check new copies, like the connector of a Kubo.
     pub pins_unhashed: bool,
-    /// It syncs its blocks, as a Kubo does only if it is told to.
+    /// Whether it syncs its blocks. Kubo does not by default.
     pub syncs_blocks: bool,
-    /// The connector can do that in its place.
+    /// Whether the connector can flush them to the disk.
     pub can_flush: bool,
     /// A running collection takes all content that has no protection yet.
     pub is_collecting: bool,
