@@ -31,7 +31,7 @@ impl Caller {
         space: Space,
         orders: &Orders,
     ) -> Result<CatchUp, ConsensusError> {
-        let (goal, is_member) = match in_time(&*self.clock, ANSWER_MAX, self.goal_of(peer, space)).await {
+        let (goal, is_member) = match in_time(&*self.clock, ANSWER_MAX, self.goal_of(peer, space, orders)).await {
             // Clusters with one secret and two names must not get each other's changes.
             Some(Ok((goal, Some(name)))) if name == self.cluster_name => (Arc::new(goal), true),
             Some(Ok((goal, None))) => (Arc::new(goal), self.shared.heard.lock().contains(&peer)),
@@ -54,11 +54,11 @@ impl Caller {
     }
 
     /// Also returns the name of its cluster, if it says that.
-    async fn goal_of(&self, peer: PeerId, space: Space) -> Result<(Goal, Option<String>), RpcError> {
+    async fn goal_of(&self, peer: PeerId, space: Space, orders: &Orders) -> Result<(Goal, Option<String>), RpcError> {
         let mut goal = Goal::new(space);
         let mut name = None;
         while let Some(request) = goal.request() {
-            let mut reply = self.call(peer, space, &request).await?;
+            let mut reply = self.call(peer, space, &request, orders).await?;
             name = reply.cluster_name.take();
             goal.add(reply);
         }

@@ -41,7 +41,7 @@ impl Caller {
         let call = async |(peer, space, request): Call| {
             let is_trusted = trust.read().includes(&peer);
             let reply = match is_trusted {
-                true => self.call(peer, space, &request).await,
+                true => self.call(peer, space, &request, &orders).await,
                 false => Err(RpcError::new(RpcErrorKind::Unauthorized, "it is not trusted any more")),
             };
             match &reply {
@@ -56,7 +56,14 @@ impl Caller {
         futures::stream::poll_fn(|cx| calls.poll_recv(cx)).for_each_concurrent(None, call).await;
     }
 
-    pub(crate) async fn call(&self, peer: PeerId, space: Space, request: &Request) -> Result<Reply, RpcError> {
+    /// The writer gets a report that comes with the reply at once, and so before the changes.
+    pub(crate) async fn call(
+        &self,
+        peer: PeerId,
+        space: Space,
+        request: &Request,
+        orders: &Orders,
+    ) -> Result<Reply, RpcError> {
         let (to, message) = (Target::Peer(peer), Bytes::from([vec![TAG], request.encode_to_vec()].concat()));
         let reply = match space {
             Space::Pins => {
@@ -65,7 +72,11 @@ impl Caller {
             Space::Records => in_time(&*self.clock, REPLY_MAX, self.rpc.call::<Consensus::Message>(to, message)).await,
         };
         let reply = reply.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "no reply in time"))??;
-        Reply::decode(reply).map_err(|error| RpcError::new(RpcErrorKind::Failed, error.to_string()))
+        let mut reply = Reply::decode(reply).map_err(|error| RpcError::new(RpcErrorKind::Failed, error.to_string()))?;
+        if let Some(report) = reply.report.take().filter(|_| reply.cluster_name.as_ref() == Some(&self.cluster_name)) {
+            orders.send(Order::event(Event::Report(peer, report))).await;
+        }
+        Ok(reply)
     }
 }
 

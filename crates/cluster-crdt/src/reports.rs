@@ -53,7 +53,7 @@ impl Reports {
         tasks.spawn_until_stopped("crdt-versions", ask_for_versions(caller, unknown, orders.clone()));
         tasks.spawn_until_stopped("crdt-rounds", async move {
             loop {
-                let report = Bytes::from(Report::of(&settings, &shared.history.lock().waits_for).encode_to_vec());
+                let report = Bytes::from(shared.report(&settings).encode_to_vec());
                 let peers = peers();
                 let before = std::mem::take(&mut *known.lock());
                 // A follower needs the bridge only for peers that announce heads.
@@ -72,7 +72,7 @@ impl Reports {
 /// Finds the peers that do not know the calls of this version.
 async fn ask_for_versions(caller: Caller, mut peers: mpsc::Receiver<PeerId>, orders: Orders) {
     let ask = async |peer| {
-        let refusal = caller.call(peer, Space::Pins, &Request::default()).await.err();
+        let refusal = caller.call(peer, Space::Pins, &Request::default(), &orders).await.err();
         if refusal.is_some_and(|error| error.is_unknown_call()) {
             orders.send(Order::event(Event::Report(peer, Report::default()))).await;
         }

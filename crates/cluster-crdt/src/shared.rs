@@ -2,6 +2,8 @@
 
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
+use cluster_core::crdt::Settings;
+use cluster_core::crdt::bridge::roster::Report;
 use cluster_types::store::{Datastore, Table};
 use cluster_types::{HistoryInfo, PeerId};
 use parking_lot::Mutex;
@@ -33,6 +35,10 @@ impl Shared {
             (false, None) => tracing::info!("no peer needs the bridge any more; its DAG will be removed"),
             _ => {}
         }
+    }
+
+    pub(crate) fn report(&self, settings: &Settings) -> Report {
+        Report::of(settings, &self.history.lock().waits_for)
     }
 
     pub(crate) fn reclaim(&self, tables: &[Table]) {

@@ -35,7 +35,10 @@ impl Writer {
             _ => None,
         };
         let is_delivery = matches!(event, Event::Replied(.., Some(_)) | Event::Blocks(_));
+        let is_report = matches!(event, Event::Report(..));
         match self.step(event) {
+            // Readers must know of a peer of the reference before they see the changes that follow.
+            Ok(()) if is_report => self.shared.set_history(self.replica.history(self.clock.now().wall)),
             Ok(()) if announcer.is_some() => {
                 self.following.heard(self.replica.behind_since(), self.now());
                 let mut heard = self.shared.heard.lock();

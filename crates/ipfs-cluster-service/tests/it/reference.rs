@@ -294,7 +294,8 @@ fn proc_an_expired_pin_is_not_collected_while_a_peer_of_the_reference_can_have_i
     assert!(collected.stdout.contains(&format!("only copy of {at_theirs}")), "{collected:?}");
 }
 
-/// The merge brings the holder only the removal, so its own trash has the pin without the expiry.
+/// The merge brings the holder only the removal, so its own trash has the pin without the expiry. And it was down for longer than the
+/// bridge waits for an absent peer.
 #[test]
 fn proc_a_holder_that_has_missed_the_expiry_of_a_pin_keeps_it_next_to_a_peer_of_the_reference() {
     let Some(programs) = programs() else { return };
@@ -332,8 +333,6 @@ fn proc_a_holder_that_has_missed_the_expiry_of_a_pin_keeps_it_next_to_a_peer_of_
     }
     peers[0] = places[0].start();
     lists(&peers[0], 0);
-    // It was down for longer than the bridge waits for an absent peer.
-    until(&peers[0], &["--enc", "json", "state"], |state| state.contains(&first.id));
 
     until(&peers[0], &["ipfs", "gc", "--local"], |collected| collected.contains(&removed));
 

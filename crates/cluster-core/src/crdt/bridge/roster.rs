@@ -51,7 +51,7 @@ pub struct Report {
     #[prost(bool, tag = "6")]
     is_follower: bool,
     /// The peer that needs the bridge and was seen last, and when, in seconds since 1970. So peers that join while it is
-    /// away get the DAG, too.
+    /// away get the DAG, too, and those that were away themselves do not give it up.
     #[prost(bytes = "vec", tag = "20")]
     awaited: Vec<u8>,
     #[prost(int64, tag = "21")]
@@ -71,6 +71,12 @@ impl Report {
             awaited: awaited.map(|wait| wait.peer.to_bytes()).unwrap_or_default(),
             awaited_seen: awaited.map_or(0, |wait| wait.last_seen.unix_secs()),
         }
+    }
+
+    /// Whether it names a peer that needs the bridge.
+    #[must_use]
+    pub fn awaits_peer(&self) -> bool {
+        !self.awaited.is_empty()
     }
 }
 
@@ -149,7 +155,7 @@ impl Roster {
         let seen = Timestamp::from_unix(report.awaited_seen, 0).min(now.wall);
         if let Ok(awaited) = PeerId::from_bytes(&report.awaited)
             && self.trusts(&from)
-            && !self.earlier.contains_key(&awaited)
+            && self.earlier.get(&awaited).is_none_or(|(known, _)| *known < seen)
             && !self.peers.removed.contains(&awaited)
             && now.wall.saturating_since(seen) <= self.settings.retention
         {

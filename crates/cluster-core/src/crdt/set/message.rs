@@ -3,6 +3,7 @@
 use super::Space;
 use super::dot::{Author, Dot, Dots};
 use super::row::Row;
+use crate::crdt::bridge::roster::Report;
 use bytes::Bytes;
 pub use prost::Message;
 use prost::Oneof;
@@ -164,6 +165,9 @@ pub struct Reply {
     /// The name of the peer's cluster. Earlier builds do not send it.
     #[prost(string, optional, tag = "5")]
     pub cluster_name: Option<String>,
+    /// The peer's report, while it knows a peer of the reference. So nobody gets its changes without knowing of that one.
+    #[prost(message, optional, tag = "6")]
+    pub report: Option<Report>,
 }
 
 /// A part of a peer's context, or of its rows.

@@ -151,6 +151,20 @@ fn a_peer_that_joins_while_the_reference_is_away_opens_its_bridge() {
     assert_eq!(waits(&new), waits(&old));
 }
 
+#[test]
+fn a_peer_that_was_away_itself_does_not_give_up_the_reference() {
+    let [mut stayed, mut returned] = [1, 2].map(Peer::bridging);
+    let waits = |peer: &Peer| peer.replica.history(Default::default()).waits_for;
+    stayed.now += 2 * stayed.settings.retention;
+    returned.now = stayed.now;
+    stayed.step(Event::Report(id(99), Report::default()));
+
+    returned.step(Event::Report(id(1), Report::of(&stayed.settings, &waits(&stayed))));
+    returned.step(Event::Round(Peers::default()));
+
+    assert_eq!(waits(&returned), waits(&stayed));
+}
+
 /// `Plain` checks the size of each block.
 #[test]
 fn large_pins_and_rows_fit_into_blocks() {

@@ -91,6 +91,26 @@ fn peers_without_a_majority_move_nothing_while_a_peer_of_an_earlier_version_is_k
 }
 
 #[test]
+fn no_peer_gets_the_changes_of_a_member_without_knowing_of_its_bridge() {
+    let mut cluster = Cluster::of(2, &setup(1, 1));
+    let first = cluster.id(0);
+    cluster.crash(1);
+    cluster.pin_at(0, 1, first);
+    cluster.open_bridge();
+    cluster.net.leave(&super::peer::name_of(9));
+    cluster.net.mute(&first);
+    cluster.change(1, Peer::start);
+    let consensus = cluster.peers[1].consensus();
+
+    let history =
+        cluster.ask(1, move |_| async move { consensus.catch_up_with(first).await.map(|_| consensus.history()) });
+
+    assert!(cluster.stored(1, 1).is_some());
+    let awaited = history.expect("caught up").expect("a history").waits_for;
+    assert!(awaited.iter().any(|wait| wait.peer == super::peer::name_of(9)), "{awaited:?}");
+}
+
+#[test]
 fn a_member_is_missing_after_restarts_until_it_is_removed() {
     let mut cluster = Cluster::of(3, &setup(-1, -1));
     (0..3).for_each(|number| cluster.crash(number));
