@@ -38,8 +38,7 @@ pub fn note_forgotten(store: &dyn Datastore) -> Result<(), StoreError> {
 /// # Errors
 /// When the store fails.
 pub fn marked(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
-    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(MARK.to_vec(), mark)), PAGE_MAX)?;
-    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(MARK)?).ok()).collect())
+    Ok(page(store, MARK, after)?.into_iter().map(|(cid, _)| cid).collect())
 }
 
 pub(crate) fn mark(cid: &Cid) -> Vec<u8> {
@@ -56,7 +55,12 @@ pub(crate) fn unsynced(cid: &Cid) -> Vec<u8> {
 
 /// The next copies after this one that the daemon has not synced, with their values. There are none at the end.
 pub(crate) fn unsynced_page(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<(Cid, Bytes)>, StoreError> {
-    let rows = store.page(Table::Peer, Bound::Excluded(&after.map_or(UNSYNCED.to_vec(), unsynced)), PAGE_MAX)?;
-    let cid_in = |key: &[u8]| Cid::from_sort_key(key.strip_prefix(UNSYNCED)?).ok();
+    page(store, UNSYNCED, after)
+}
+
+fn page(store: &dyn Datastore, prefix: &[u8], after: Option<&Cid>) -> Result<Vec<(Cid, Bytes)>, StoreError> {
+    let after = after.map_or(prefix.to_vec(), |cid| [prefix, &cid.sort_key()].concat());
+    let rows = store.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
+    let cid_in = |key: &[u8]| Cid::from_sort_key(key.strip_prefix(prefix)?).ok();
     Ok(rows.into_iter().filter_map(|(key, value)| Some((cid_in(&key)?, value))).collect())
 }

@@ -106,6 +106,7 @@ pub struct FakeConnector {
     source: Mutex<Option<Source>>,
     /// CIDs whose checks wait until they are let go.
     held_checks: watch::Sender<BTreeSet<Cid>>,
+    holds_flushes: watch::Sender<bool>,
     /// The reader of the damage.
     reader: Mutex<Option<UnboundedSender<Damage>>>,
 }
@@ -150,6 +151,7 @@ impl Default for FakeConnector {
             halted: watch::Sender::default(),
             source: Mutex::default(),
             held_checks: watch::Sender::default(),
+            holds_flushes: watch::Sender::default(),
             reader: Mutex::default(),
         }
     }
@@ -198,6 +200,11 @@ impl FakeConnector {
                 held.remove(&cid)
             };
         });
+    }
+
+    /// Makes flushes wait, as at a disk that hangs, or lets them go.
+    pub fn hold_flushes(&self, are_held: bool) {
+        self.holds_flushes.send_replace(are_held);
     }
 
     /// Damages the content of a CID, if the daemon has it. Only a check finds that out.
@@ -523,6 +530,7 @@ impl IpfsConnector for FakeConnector {
     }
 
     async fn flush_blocks(&self) -> bool {
+        let _the_sender_is_ours = self.holds_flushes.subscribe().wait_for(|is_held| !is_held).await.is_ok();
         self.called("flush".into()).is_ok_and(|world| world.can_flush)
     }
 

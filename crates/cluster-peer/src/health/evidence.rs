@@ -192,8 +192,8 @@ fn scrub_problems(name: &str, scrub: &ScrubProgress) -> Vec<Problem> {
     let problem = || Problem::new(ProblemKind::ScrubOverdue, format!("the scrub of {name} is overdue: {advice}"));
     let untraced = || {
         let text = format!(
-            "{name} is checking all its copies, because it has found damaged blocks or has lost what it knew of them: \
-             `ipfs-cluster-ctl verify --all` shows their pins sooner"
+            "{name} is checking all its copies, because it has found damaged blocks or has lost what it knew of them, or its \
+             latest ones after a restart: `ipfs-cluster-ctl verify --all` shows their pins sooner"
         );
         Problem::new(ProblemKind::NoEvidence, text)
     };

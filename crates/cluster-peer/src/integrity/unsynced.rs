@@ -7,12 +7,13 @@
 use super::Integrity;
 use super::damage::Reading;
 use crate::known_damage::{unsynced, unsynced_page};
+use bytes::Bytes;
 use cluster_component::errors::{ClusterError, TrackerError};
-use cluster_component::ports::{in_time, sleep};
+use cluster_component::ports::sleep;
 use cluster_component::tasks::blocking;
-use cluster_types::store::{Batch, StoreError, Table};
+use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, Timestamp};
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
@@ -27,16 +28,11 @@ const NOTED_FOR: Duration = Duration::from_secs(90);
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// A shorter check ends while a health report waits for the roots.
-const REPORTED_AFTER: Duration = Duration::from_secs(1);
-
 #[derive(Default)]
 pub(super) struct Unsynced {
     /// When a restart was noticed, until the noted copies are checked again. These times are those of the steady clock.
     doubted_at: watch::Sender<Option<Duration>>,
-    /// Since when that check reads them.
-    reading_since: parking_lot::Mutex<Option<Duration>>,
-    /// When it has last found a damaged one.
+    /// When that check has last found a damaged one.
     lost_at: parking_lot::Mutex<Option<Duration>>,
     /// When the last flush that has succeeded began. Held during one.
     flushed: Mutex<Timestamp>,
@@ -66,11 +62,10 @@ impl Integrity {
         let since = self.clock.now().mono.saturating_sub(within);
         let mut latest = None;
         let mut after = None;
-        while self.connector.pins_unhashed() {
-            let notes = self.with_store(move |store| unsynced_page(store, after.as_ref())).await?;
-            let Some((last, _)) = notes.last() else { break };
-            after = Some(*last);
-            latest = latest.max(notes.iter().filter_map(|(_, note)| time_in(note)).max());
+        while self.connector.pins_unhashed()
+            && let Some(notes) = self.next_notes(&mut after).await?
+        {
+            latest = latest.max(latest_in(&notes));
         }
         if let Some(stored_at) = latest {
             self.wait_for_disk(stored_at).await;
@@ -105,7 +100,8 @@ impl Integrity {
     }
 
     pub(super) fn is_checking_unsynced(&self) -> bool {
-        self.unsynced.reading_since.lock().is_some_and(|since| self.clock.now().mono >= since + REPORTED_AFTER)
+        let is_doubted = self.unsynced.doubted_at.borrow().is_some();
+        is_doubted && !blocking(|| unsynced_page(&*self.durable, None)).is_ok_and(|notes| notes.is_empty())
     }
 
     /// Removes the notes, after a restart with a check of their copies.
@@ -113,22 +109,46 @@ impl Integrity {
         let mut doubts = self.unsynced.doubted_at.subscribe();
         while self.connector.pins_unhashed() {
             let doubt = *doubts.borrow();
-            let settled = self.settle_unsynced(doubt.is_some()).await;
-            *self.unsynced.reading_since.lock() = None;
+            let done = match doubt {
+                Some(_) => self.check_noted().await,
+                // Order: a restart must find the notes.
+                None => tokio::select! {
+                    biased;
+                    () = doubts.wait_for(Option::is_some).map(drop) => Ok(()),
+                    ended = self.end_old_notes().and_then(|()| sleep(&*self.clock, LOOK_EVERY).map(Ok)) => ended,
+                },
+            };
             // `health` reports a daemon or a datastore that fails.
-            if settled.is_err() {
+            if done.is_err() {
                 self.doubt_unsynced();
                 sleep(&*self.clock, RETRY_AFTER).await;
-                continue;
+            } else {
+                self.unsynced.doubted_at.send_if_modified(|now| now.take_if(|at| Some(*at) == doubt).is_some());
             }
-            self.unsynced.doubted_at.send_if_modified(|now| now.take_if(|at| Some(*at) == doubt).is_some());
-            in_time(&*self.clock, LOOK_EVERY, doubts.wait_for(Option::is_some).map(drop)).await;
         }
+    }
+
+    /// The next page of notes. `after` moves to its end.
+    async fn next_notes(&self, after: &mut Option<Cid>) -> Result<Option<Vec<(Cid, Bytes)>>, StoreError> {
+        let from = *after;
+        let notes = self.with_store(move |store| unsynced_page(store, from.as_ref())).await?;
+        *after = notes.last().map(|(cid, _)| *cid);
+        Ok(after.is_some().then_some(notes))
+    }
+
+    async fn check_noted(&self) -> Result<(), ClusterError> {
+        let mut after = None;
+        while let Some(notes) = self.next_notes(&mut after).await? {
+            self.connector.id().await?;
+            for (cid, _) in notes {
+                self.check_again(&cid).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn check_again(&self, cid: &Cid) -> Result<(), ClusterError> {
         let Some(pin) = self.pin_with_copy(cid).await? else { return Ok(()) };
-        self.unsynced.reading_since.lock().get_or_insert(self.clock.now().mono);
         match self.check_held(&pin, &Reading::default()).await {
             Ok(Some(verified)) if !verified.is_whole() => *self.unsynced.lost_at.lock() = Some(self.clock.now().mono),
             // All copies are checked when the daemon allows that again.
@@ -138,34 +158,34 @@ impl Integrity {
         Ok(())
     }
 
-    async fn settle_unsynced(&self, has_restarted: bool) -> Result<(), ClusterError> {
-        // A restart during a long round must find the notes that are young now.
+    /// Time alone ends no note: the writes can hang.
+    async fn end_old_notes(&self) -> Result<(), ClusterError> {
         let begun = self.clock.now().wall;
         let mut after = None;
-        loop {
-            let notes = self.with_store(move |store| unsynced_page(store, after.as_ref())).await?;
-            let Some((last, _)) = notes.last() else { return Ok(()) };
-            after = Some(*last);
+        while let Some(mut notes) = self.next_notes(&mut after).await? {
+            notes.retain(|(_, note)| time_in(note).is_none_or(|at| begun.saturating_since(at) > NOTED_FOR));
+            if let Some(stored_at) = latest_in(&notes) {
+                self.wait_for_disk(stored_at).await;
+            }
             self.connector.id().await?;
-            let mut ended = Batch::new();
-            for (cid, note) in notes {
-                if has_restarted {
-                    self.check_again(&cid).await?;
+            // A repair can have renewed one.
+            let end = move |store: &dyn Datastore| {
+                let mut ended = Batch::new();
+                for (cid, note) in notes {
+                    if store.get(Table::Peer, &unsynced(&cid))? == Some(note) {
+                        ended.delete(Table::Peer, unsynced(&cid));
+                    }
                 }
-                // A repair can have renewed it.
-                let is_same = || {
-                    blocking(|| self.durable.get(Table::Peer, &unsynced(&cid)))
-                        .is_ok_and(|now| now == Some(note.clone()))
-                };
-                if time_in(&note).is_none_or(|at| begun.saturating_since(at) > NOTED_FOR) && is_same() {
-                    ended.delete(Table::Peer, unsynced(&cid));
-                }
-            }
-            if !ended.is_empty() {
-                self.with_store(move |store| store.write(ended)).await?;
-            }
+                if ended.is_empty() { Ok(()) } else { store.write(ended) }
+            };
+            self.with_store(end).await?;
         }
+        Ok(())
     }
+}
+
+fn latest_in(notes: &[(Cid, Bytes)]) -> Option<Timestamp> {
+    notes.iter().filter_map(|(_, note)| time_in(note)).max()
 }
 
 fn time_in(note: &[u8]) -> Option<Timestamp> {

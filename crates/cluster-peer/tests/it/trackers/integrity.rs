@@ -422,6 +422,21 @@ async fn a_restart_has_the_copies_checked_again_that_the_daemon_has_just_stored_
 }
 
 #[tokio::test]
+async fn such_a_copy_does_not_count_for_as_long_as_its_flush_hangs() {
+    let (world, tracker, _tasks) = with_unsynced_copy(on_disk).await;
+    world.daemon.world().can_flush = true;
+    world.daemon.hold_flushes(true);
+    pass(&world, 300).await;
+
+    let (_, is_waiting) = confirm(&world, &tracker, 1).await;
+    assert!(is_waiting);
+    world.daemon.hold_flushes(false);
+    pass(&world, 1).await;
+
+    assert_eq!(confirm(&world, &tracker, 1).await, (TrackerStatus::PINNED, false));
+}
+
+#[tokio::test]
 async fn such_copies_are_not_called_written_if_their_daemon_fails_during_the_wait() {
     for returns in [false, true] {
         let (world, tracker, _tasks) = with_unsynced_copy(on_disk).await;
@@ -446,6 +461,7 @@ async fn such_copies_are_in_doubt_while_they_are_checked_again() {
     tasks.stop().await;
     world.daemon.hold_checks(cid(0), true);
     let (tracker, _tasks) = world.start(on_disk).await;
+    assert!(tracker.scrub().has_untraced_damage);
     let mut written = tracker.await_written(Duration::ZERO);
 
     for is_held in [true, false] {
