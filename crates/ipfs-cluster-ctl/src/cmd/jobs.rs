@@ -1,13 +1,14 @@
 //! `jobs`, and the flag `--detach` of other commands.
 
 use super::Context;
+use super::peers::{REPORTED_WITHIN, is_cut_short};
 use crate::cli::{Encoding, JobCommand, Jobs};
 use crate::failure::Failure;
 use crate::format::{Progress, Show, jobs, settings};
 use cluster_cli::terminal::harmless;
+use cluster_types::DrainState;
 use cluster_types::job::{Job, JobKind, JobState};
-use cluster_types::{Condition, DrainState};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The exit code if a job has not ended as expected. 1 and 2 stand for errors of the request.
 const OTHER_END: u8 = 3;
@@ -77,8 +78,15 @@ async fn wait(context: &Context, id: &str, bar: &Progress) -> Result<Job, Failur
 async fn end_of_drain(context: &Context, last: Option<Job>) -> Result<Option<Job>, Failure> {
     let own_drain = last.filter(|job| job.kind == JobKind::Drain && job.subject == job.peername);
     let Some((peer, mut job)) = own_drain.and_then(|job| Some((job.peer?, job))) else { return Ok(None) };
-    let drain = context.client.peer_drain_progress(&peer).await?;
+    let mut drain = context.client.peer_drain_progress(&peer).await?;
+    // A peer also leaves if it is removed by force.
+    let asked_at = Instant::now();
+    while is_cut_short(&drain) && asked_at.elapsed() < REPORTED_WITHIN {
+        tokio::time::sleep(POLL).await;
+        drain = context.client.peer_drain_progress(&peer).await?;
+    }
     job.state = match drain.state {
+        DrainState::Drained if is_cut_short(&drain) => JobState::Failed,
         DrainState::Drained => JobState::Done,
         DrainState::None if drain.answers => JobState::Cancelled,
         _ => return Ok(None),
@@ -86,16 +94,8 @@ async fn end_of_drain(context: &Context, last: Option<Job>) -> Result<Option<Job
     job.seconds_left = None;
     job.problem_count = 0;
     job.problems.clear();
-    // A peer also leaves if it is removed by force.
-    if job.state == JobState::Done {
-        let health = context.client.cluster_health().await?;
-        if health.status == Condition::Critical {
-            job.state = JobState::Failed;
-            job.add_problem(
-                "the peer has left, but its copies are not proven, because the health of the cluster is critical",
-            );
-            health.problems.iter().for_each(|problem| job.add_problem(problem));
-        }
+    if job.state == JobState::Failed {
+        job.add_problem("the peer has left before it was drained: keep its data");
     }
     Ok(Some(job))
 }

@@ -25,7 +25,7 @@ const PRINTED_EVERY: Duration = Duration::from_secs(15);
 const SILENT_MAX: Duration = Duration::from_secs(60);
 
 /// A peer leaves, and only then reports that it was drained. That report arrives within this time.
-const REPORTED_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure> {
     let Context { client, encoding, .. } = context;
@@ -311,6 +311,11 @@ pub(super) fn so_far(progress: &DrainProgress) -> String {
     cluster_cli::terminal::harmless(&text)
 }
 
+/// Whether a peer has left, and nothing shows yet that its drain had ended.
+pub(super) fn is_cut_short(progress: &DrainProgress) -> bool {
+    !progress.answers && progress.state == DrainState::Drained && progress.pins_left + progress.only_copies > 0
+}
+
 /// Waits until a peer is drained, and has left if it `is_removed`. Returns the last progress that it has reported itself.
 async fn wait_until_drained(client: &Client, peer: &PeerId, is_removed: bool) -> Result<DrainProgress, Failure> {
     let failure =
@@ -337,8 +342,7 @@ async fn wait_until_drained(client: &Client, peer: &PeerId, is_removed: bool) ->
             }
             // It has left. Somebody who could not reach it can also have removed it.
             Ok(gone @ DrainProgress { state: DrainState::Drained, .. }) => {
-                let is_in_doubt =
-                    last.answers && last.state != DrainState::Drained && gone.pins_left + gone.only_copies > 0;
+                let is_in_doubt = last.answers && last.state != DrainState::Drained && is_cut_short(&gone);
                 if last.removes && !is_in_doubt && (silent_since.is_none() || last.pins_left == 0) {
                     break Ok(DrainProgress { state: DrainState::Drained, ..last });
                 }

@@ -5,7 +5,7 @@ use crate::peer::{Peer, ctl, service};
 use crate::transfers::{add_at, cluster};
 use crate::tree;
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 /// Waits for a job whose line has this text, and returns its ID.
@@ -74,4 +74,26 @@ fn proc_a_drain_is_a_job_too() {
 
     until(&peers[1], &["health"], |health| health.matches("| present |").count() == 2);
     assert_eq!(peers[1].ctl(&["jobs", "--all"]).stdout.matches("worker cluster-settings").count(), 2);
+}
+
+#[test]
+fn proc_the_drain_of_a_peer_that_is_removed_by_force_has_failed() {
+    let (places, mut peers) = cluster(&[&service, &service], |_| {});
+    add_at(&peers[0], &places, b"it needs both peers");
+    peers[0].ctl(&["peers", "drain", "--detach", &places[0].id]);
+    until(&peers[1], &["health"], |health| health.contains("| draining |"));
+    let mut command = ctl();
+    command.args(["--host", &peers[1].api, "--debug", "jobs", "wait", &id_of(&peers[1], "drain | running")]);
+    let mut waiting = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let mut log = BufReader::new(waiting.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    log.by_ref().filter(|line| line.contains("GET") && line.ends_with("/jobs")).nth(1).expect("it has seen the job");
+
+    peers[0].kill();
+    until(&peers[1], &["health"], |health| health.contains("| missing since"));
+    let removal = peers[1].ctl(&["peers", "rm", "--force", &places[0].id]);
+
+    let rest = Vec::from_iter(log);
+    let ended = waiting.wait_with_output().expect("it ends");
+    assert_eq!(ended.status.code(), Some(3), "{removal:?} {ended:?} {rest:?}");
+    assert!(String::from_utf8_lossy(&ended.stdout).contains("keep its data"), "{ended:?}");
 }
