@@ -81,7 +81,7 @@ impl Membership {
             Ok(())
         };
         let written = crate::edit::edit(folder, set);
-        // The file can be read-only, with this list in it or in a variable.
+        // The file can be read-only, with this list in it.
         if trusted == BTreeSet::from_iter(&configuration.crdt.trusted_peers) {
             return Ok(());
         }

@@ -11,6 +11,8 @@ use cluster_node::config::{Configuration, RaftConfig, VariableFiles, peer_id_of,
 use cluster_node::folder::{Folder, FolderLock};
 use cluster_types::Multiaddr;
 
+const TRUSTED_PEERS: &str = "CLUSTER_CRDT_TRUSTEDPEERS";
+
 pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure> {
     let mut environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
     secret::refuse_empty(&environment, &args.secret)?;
@@ -66,6 +68,10 @@ fn use_invitation(
             daemon::JOINING,
             "the invitation brings the secret (unset CLUSTER_SECRET, and its file)",
         ));
+    }
+    if environment.get(TRUSTED_PEERS).is_some() {
+        let text = format!("the invitation brings the list of trusted peers (unset {TRUSTED_PEERS}, and its file)");
+        return Err(Failure::new(daemon::JOINING, text));
     }
     if folder.service_json().exists() {
         let configuration = daemon::load(folder)?;

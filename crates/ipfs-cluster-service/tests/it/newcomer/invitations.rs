@@ -59,6 +59,11 @@ fn proc_invited_machines_get_users_settings_and_trust_and_replace_the_first_for_
         let [used, _still_open] = [(); 2].map(|()| admin.ok(&first, "peers invite"));
         assert!(!used.contains(first.secret().trim()));
 
+        let mut trusting = service();
+        trusting.env("CLUSTER_CRDT_TRUSTEDPEERS", "*");
+        let refusal = second.start(trusting, &Vec::from_iter(used.split(' ').skip(1)), "").failure();
+        assert!(refusal.contains("unset CLUSTER_CRDT_TRUSTEDPEERS"), "{refusal}");
+
         let _second = start(&second, &used).until_up();
         assert_ne!(second.run(ctl(), &["pin", "ls"]).code, 0, "it needs a login from the start");
         assert!(start(&third, &used).failure().contains("was used") && !third.service_json().exists());
