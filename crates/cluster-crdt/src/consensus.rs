@@ -173,7 +173,8 @@ impl CrdtConsensus {
         orders.send(Order::Serve(space, Box::new(request), reply)).await;
         let mut reply = replied.await.map_err(|_| ConsensusError::NotRunning)??;
         reply.cluster_name = Some(self.config.cluster_name.clone());
-        reply.report = Some(self.shared.report(&self.settings())).filter(Report::awaits_peer);
+        reply.report = Some(self.shared.report(&self.settings(), |peer| self.trust.read().includes(peer)))
+            .filter(Report::awaits_peer);
         Ok(reply.encode_to_vec().into())
     }
 

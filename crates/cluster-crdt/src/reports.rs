@@ -53,8 +53,8 @@ impl Reports {
         tasks.spawn_until_stopped("crdt-versions", ask_for_versions(caller, unknown, orders.clone()));
         tasks.spawn_until_stopped("crdt-rounds", async move {
             loop {
-                let report = Bytes::from(shared.report(&settings).encode_to_vec());
                 let peers = peers();
+                let report = Bytes::from(shared.report(&settings, |peer| peers.trusts(peer)).encode_to_vec());
                 let before = std::mem::take(&mut *known.lock());
                 // A follower needs the bridge only for peers that announce heads.
                 let others = peers.present.iter().filter(|peer| **peer != settings.me && !settings.is_follower);

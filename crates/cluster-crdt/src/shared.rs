@@ -37,8 +37,8 @@ impl Shared {
         }
     }
 
-    pub(crate) fn report(&self, settings: &Settings) -> Report {
-        Report::of(settings, &self.history.lock().waits_for)
+    pub(crate) fn report(&self, settings: &Settings, trusts: impl Fn(&PeerId) -> bool) -> Report {
+        Report::of(settings, &self.history.lock().waits_for, trusts)
     }
 
     pub(crate) fn reclaim(&self, tables: &[Table]) {

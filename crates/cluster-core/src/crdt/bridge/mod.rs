@@ -102,7 +102,7 @@ impl Bridge {
         let mut bridge = Self {
             state: read(store, KEY_BRIDGE)?.unwrap_or_default(),
             walks: Walks::load(store, now)?,
-            roster: Roster::load(store, settings)?,
+            roster: Roster::load(store, settings, now)?,
             stamp: Stamp { author: author.low, ..Stamp::default() },
             last_heads: Default::default(),
             unneeded_since: None,

@@ -19,6 +19,8 @@ use std::time::Duration;
 pub const REPORTS: u32 = 4;
 /// The most peers of each kind. A public cluster has many followers.
 const ROSTER_MAX: usize = 10_000;
+/// The most peers that a report names.
+const NAMED_MAX: usize = 16;
 /// The time at which a peer was last seen is stored in steps of this part of the retention.
 const STORED_STEPS: u32 = 100;
 /// How long a peer whose pinset is older than its roster keeps the DAG for members that it has not seen yet.
@@ -38,6 +40,14 @@ pub struct Peers {
     pub removed: BTreeSet<PeerId>,
 }
 
+impl Peers {
+    /// Whether the changes of a peer are accepted.
+    #[must_use]
+    pub fn trusts(&self, peer: &PeerId) -> bool {
+        self.trusted.as_ref().is_none_or(|trusted| trusted.contains(peer))
+    }
+}
+
 /// What a peer reports to the others. The default stands for a peer that needs the bridge.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Report {
@@ -50,26 +60,44 @@ pub struct Report {
     has_set: bool,
     #[prost(bool, tag = "6")]
     is_follower: bool,
-    /// The peer that needs the bridge and was seen last, and when, in seconds since 1970. So peers that join while it is
-    /// away get the DAG, too, and those that were away themselves do not give it up.
+    /// The first of `all_awaited`, for earlier builds.
     #[prost(bytes = "vec", tag = "20")]
     awaited: Vec<u8>,
     #[prost(int64, tag = "21")]
     awaited_seen: i64,
+    /// Peers that need the bridge. So those that join while they are away get the DAG too, and those that were away themselves
+    /// do not give them up.
+    #[prost(message, repeated, tag = "22")]
+    all_awaited: Vec<Awaited>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Awaited {
+    #[prost(bytes = "vec", tag = "1")]
+    peer: Vec<u8>,
+    /// When it was seen last, in seconds since 1970.
+    #[prost(int64, tag = "2")]
+    seen: i64,
 }
 
 impl Report {
-    /// The report of a peer with these settings, whose bridge waits for these peers.
+    /// The report of a peer with these settings, whose bridge waits for these peers. It names trusted ones first, because only they
+    /// can renew a pin, and then those that were seen last.
     #[must_use]
-    pub fn of(settings: &Settings, waits_for: &[CompactionWait]) -> Self {
-        let awaited = waits_for.iter().rfind(|wait| wait.reason == WaitReason::EarlierVersion);
+    pub fn of(settings: &Settings, waits_for: &[CompactionWait], trusts: impl Fn(&PeerId) -> bool) -> Self {
+        let earlier = waits_for.iter().rev().filter(|wait| wait.reason == WaitReason::EarlierVersion);
+        let (trusted, others): (Vec<&CompactionWait>, _) = earlier.partition(|wait| trusts(&wait.peer));
+        let named = |wait: &CompactionWait| Awaited { peer: wait.peer.to_bytes(), seen: wait.last_seen.unix_secs() };
+        let all_awaited = Vec::from_iter(trusted.into_iter().chain(others).take(NAMED_MAX).map(named));
+        let Awaited { peer: awaited, seen: awaited_seen } = all_awaited.first().cloned().unwrap_or_default();
         Self {
             valid_ms: settings.patience.as_millis().try_into().unwrap_or(u64::MAX),
             waits: true,
             has_set: true,
             is_follower: settings.is_follower,
-            awaited: awaited.map(|wait| wait.peer.to_bytes()).unwrap_or_default(),
-            awaited_seen: awaited.map_or(0, |wait| wait.last_seen.unix_secs()),
+            awaited,
+            awaited_seen,
+            all_awaited,
         }
     }
 
@@ -77,6 +105,13 @@ impl Report {
     #[must_use]
     pub fn awaits_peer(&self) -> bool {
         !self.awaited.is_empty()
+    }
+
+    /// The peers that it names, and when each was seen last. One can come twice.
+    fn take_awaited(&mut self) -> impl Iterator<Item = (PeerId, Timestamp)> + use<> {
+        let first = Awaited { peer: std::mem::take(&mut self.awaited), seen: self.awaited_seen };
+        let all = std::mem::take(&mut self.all_awaited).into_iter().take(NAMED_MAX).chain([first]);
+        all.filter_map(|Awaited { peer, seen }| Some((PeerId::from_bytes(&peer).ok()?, Timestamp::from_unix(seen, 0))))
     }
 }
 
@@ -94,10 +129,12 @@ pub(in crate::crdt) struct Roster {
     silent: BTreeMap<PeerId, Duration>,
     /// When the roster began, while there may be members that it lacks.
     incomplete_since: Option<Timestamp>,
+    /// When this peer has run for long enough to have heard the others. Its own absence proves none of theirs.
+    has_listened_at: Duration,
 }
 
 impl Roster {
-    pub(super) fn load(store: &dyn DatastoreRead, settings: Settings) -> Result<Self, StoreError> {
+    pub(super) fn load(store: &dyn DatastoreRead, settings: Settings, now: Duration) -> Result<Self, StoreError> {
         let time = |row: &[u8]| Timestamp::from_unix(number(row).cast_signed(), 0);
         let rows = all(store, PREFIX_ROSTER)?.into_iter();
         let own = store.get(Table::CrdtMeta, PREFIX_ROSTER)?.filter(|row| row.get(8) == Some(&IS_OLDER));
@@ -110,6 +147,7 @@ impl Roster {
             current: BTreeMap::new(),
             silent: BTreeMap::new(),
             incomplete_since: own.map(|row| time(&row)),
+            has_listened_at: now.saturating_add(settings.patience),
         })
     }
 
@@ -142,24 +180,27 @@ impl Roster {
 
     /// How many peers with lower IDs can write the DAG.
     pub(super) fn rank(&self) -> u32 {
-        let writers =
-            self.current.range(..self.settings.me).filter(|(id, (report, _))| !report.is_follower && self.trusts(id));
+        let writers = self
+            .current
+            .range(..self.settings.me)
+            .filter(|(id, (report, _))| !report.is_follower && self.peers.trusts(id));
         writers.take(RANK_MAX).fold(0, |rank, _| rank + 1)
     }
 
-    pub(super) fn hear(&mut self, from: PeerId, report: Report, now: Time, batch: &mut Batch) {
+    pub(super) fn hear(&mut self, from: PeerId, mut report: Report, now: Time, batch: &mut Batch) {
         self.current.remove(&from);
         if !report.has_set {
             return self.note_earlier(from, now.wall, batch);
         }
-        let seen = Timestamp::from_unix(report.awaited_seen, 0).min(now.wall);
-        if let Ok(awaited) = PeerId::from_bytes(&report.awaited)
-            && self.trusts(&from)
-            && self.earlier.get(&awaited).is_none_or(|(known, _)| *known < seen)
-            && !self.peers.removed.contains(&awaited)
-            && now.wall.saturating_since(seen) <= self.settings.retention
-        {
-            self.note_earlier(awaited, seen, batch);
+        for (awaited, seen) in report.take_awaited() {
+            let seen = seen.min(now.wall);
+            if self.peers.trusts(&from)
+                && self.earlier.get(&awaited).is_none_or(|(known, _)| *known < seen)
+                && !self.peers.removed.contains(&awaited)
+                && now.wall.saturating_since(seen) <= self.settings.retention
+            {
+                self.note_earlier(awaited, seen, batch);
+            }
         }
         if self.current.len() < ROSTER_MAX {
             let until = now.mono.saturating_add(Duration::from_millis(report.valid_ms));
@@ -196,7 +237,11 @@ impl Roster {
             }
         }
         for (peer, (seen, _)) in self.earlier.clone() {
-            let limit = if self.peers.removed.contains(&peer) { Duration::ZERO } else { self.settings.retention };
+            let limit = match self.peers.removed.contains(&peer) {
+                true => Duration::ZERO,
+                false if now.mono < self.has_listened_at => Duration::MAX,
+                false => self.settings.retention,
+            };
             if now.wall.saturating_since(seen) > limit || !self.counts(&peer) {
                 self.earlier.remove(&peer);
                 batch.delete(Table::CrdtMeta, key(&peer));
@@ -217,11 +262,7 @@ impl Roster {
     }
 
     fn counts(&self, peer: &PeerId) -> bool {
-        !self.settings.is_follower || self.trusts(peer)
-    }
-
-    fn trusts(&self, peer: &PeerId) -> bool {
-        self.peers.trusted.as_ref().is_none_or(|trusted| trusted.contains(peer))
+        !self.settings.is_follower || self.peers.trusts(peer)
     }
 }
 

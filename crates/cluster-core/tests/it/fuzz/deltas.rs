@@ -58,7 +58,7 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
     sealing.delta.stamp = Some(Stamp { generation: 1, author: 7, sequence: 3, seal: Some(seal), ..Stamp::default() });
     let others = [
         encode_heads(&heads),
-        Report::of(&Settings::default(), &[]).encode_to_vec(),
+        Report::of(&Settings::default(), &[], |_| true).encode_to_vec(),
         sealing.encode(),
         vec![0, 0, 1, 1, 0, 16, 1],
     ];

@@ -146,7 +146,7 @@ fn a_peer_that_joins_while_the_reference_is_away_opens_its_bridge() {
     let waits = |peer: &Peer| peer.replica.history(Default::default()).waits_for;
     let mut new = Peer::new(2);
 
-    new.step(Event::Report(id(1), Report::of(&old.settings, &waits(&old))));
+    new.step(Event::Report(id(1), Report::of(&old.settings, &waits(&old), |_| true)));
 
     assert_eq!(waits(&new), waits(&old));
 }
@@ -159,10 +159,39 @@ fn a_peer_that_was_away_itself_does_not_give_up_the_reference() {
     returned.now = stayed.now;
     stayed.step(Event::Report(id(99), Report::default()));
 
-    returned.step(Event::Report(id(1), Report::of(&stayed.settings, &waits(&stayed))));
+    returned.step(Event::Report(id(1), Report::of(&stayed.settings, &waits(&stayed), |_| true)));
     returned.step(Event::Round(Peers::default()));
 
     assert_eq!(waits(&returned), waits(&stayed));
+}
+
+#[test]
+fn a_report_names_each_member_of_the_reference_however_many_followers_it_has() {
+    let (mut old, mut new) = (Peer::new(1), Peer::new(2));
+    let waits = |peer: &Peer| peer.replica.history(Default::default()).waits_for;
+    for number in 100..200 {
+        old.now += Duration::from_secs(1);
+        old.step(Event::Report(id(number), Report::default()));
+    }
+    let members = [id(100), id(101)];
+
+    new.now = old.now;
+    new.step(Event::Report(id(1), Report::of(&old.settings, &waits(&old), |peer| members.contains(peer))));
+
+    assert_eq!(waits(&new)[..2], waits(&old)[..2]);
+}
+
+#[test]
+fn a_peer_gives_up_the_reference_only_after_it_has_listened() {
+    let mut peer = Peer::bridging(1);
+    peer.now += 2 * peer.settings.retention;
+    let mut peer = peer.restarted();
+
+    for awaited in [1, 0] {
+        peer.step(Event::Round(Peers::default()));
+        assert_eq!(peer.replica.history(Default::default()).waits_for.len(), awaited);
+        peer.now += peer.settings.patience;
+    }
 }
 
 /// `Plain` checks the size of each block.

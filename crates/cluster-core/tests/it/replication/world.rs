@@ -227,7 +227,8 @@ impl World {
 
     /// `removes`: whether all absent peers count as removed.
     fn round(&mut self, at: usize, removes: bool) {
-        let report = |peer: &Peer| Report::of(&peer.settings, &peer.replica.history(Default::default()).waits_for);
+        let report =
+            |peer: &Peer| Report::of(&peer.settings, &peer.replica.history(Default::default()).waits_for, |_| true);
         let ours = self.members.iter().map(|member| (member.peer.settings.me, report(&member.peer)));
         let reports: Vec<_> = ours.chain(self.plains.iter().map(|(id, _)| (*id, Report::default()))).collect();
         let mut peers = Peers::default();
