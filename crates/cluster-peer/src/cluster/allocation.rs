@@ -9,7 +9,7 @@ use cluster_types::{PeerId, Pin};
 use std::time::Duration;
 
 /// For this time after a start, and after a peer has arrived, metrics can be on their way: a client that is refused
-/// because of them would have to retry.
+/// because of them would have to retry. No caller waits longer, because peers can arrive all the time.
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often a request that waits for metrics looks for them.
@@ -28,30 +28,38 @@ impl MainCluster {
 
     /// Returns when no metrics are on their way, so that a peer that has just started knows who is present.
     pub(super) async fn wait_for_metrics(&self) -> Result<(), ClusterError> {
-        while self.are_metrics_coming(&self.choice().await?, &[]).await? {
+        let since = self.parts.clock.now().mono;
+        while self.are_metrics_coming(since, &self.choice().await?, &[]).await? {
             sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
         }
         Ok(())
     }
 
-    /// Whether the metrics of one of these peers are on their way.
-    pub(super) async fn are_metrics_of_any_coming(&self, peers: &[PeerId]) -> bool {
-        !peers.is_empty() && self.choice().await.is_ok_and(|choice| self.is_any_unheard(&choice, peers))
+    /// Whether the metrics of one of these peers are on their way, for a caller that waits `since` a time of the steady clock.
+    pub(super) async fn are_metrics_of_any_coming(&self, since: Duration, peers: &[PeerId]) -> bool {
+        !peers.is_empty()
+            && self.are_metrics_expected(since)
+            && self.choice().await.is_ok_and(|choice| self.is_any_unheard(&choice, peers))
     }
 
     fn is_any_unheard<'a>(&self, choice: &Choice, peers: impl IntoIterator<Item = &'a PeerId>) -> bool {
         let gone = self.roster.draining();
         let is_heard = |peer: &PeerId| choice.facts.of(peer).reach == Reach::Up && choice.lacking(peer).is_empty();
-        self.are_metrics_expected() && peers.into_iter().any(|peer| !gone.contains(peer) && !is_heard(peer))
+        peers.into_iter().any(|peer| !gone.contains(peer) && !is_heard(peer))
     }
 
-    fn are_metrics_expected(&self) -> bool {
-        self.parts.clock.now().mono < *self.unheard_until.lock()
+    fn are_metrics_expected(&self, since: Duration) -> bool {
+        self.parts.clock.now().mono < since.saturating_add(HEARD_WITHIN).min(*self.unheard_until.lock())
     }
 
     /// Whether metrics of a peer that could take pins are on their way. `dialed` are peers that may be connected soon.
-    async fn are_metrics_coming(&self, choice: &Choice, dialed: &[PeerId]) -> Result<bool, ClusterError> {
-        if !self.are_metrics_expected() {
+    async fn are_metrics_coming(
+        &self,
+        since: Duration,
+        choice: &Choice,
+        dialed: &[PeerId],
+    ) -> Result<bool, ClusterError> {
+        if !self.are_metrics_expected(since) {
             return Ok(false);
         }
         let mut others = self.roster.missing().await?;
@@ -66,12 +74,13 @@ impl MainCluster {
         if pin.is_everywhere() {
             return Ok(Vec::new());
         }
+        let since = self.parts.clock.now().mono;
         loop {
             let choice = self.choice().await?;
             let stored = existing.as_ref().map(|pin| pin.allocations.as_slice()).unwrap_or_default();
             let chosen = self.planner.allocate(&choice, pin, stored);
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
-                if self.are_metrics_coming(&choice, &self.parts.network.remembered()).await? {
+                if self.are_metrics_coming(since, &choice, &self.parts.network.remembered()).await? {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
                     existing = self.stored_pin(pin.cid).await?;
                     continue;

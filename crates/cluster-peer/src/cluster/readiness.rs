@@ -152,7 +152,8 @@ impl MainCluster {
     pub(super) async fn meet_members(&self) {
         self.connect_contacts().await;
         let running = self.running_members().await;
-        while self.are_metrics_of_any_coming(&running).await {
+        let since = self.parts.clock.now().mono;
+        while self.are_metrics_of_any_coming(since, &running).await {
             sleep(&*self.parts.clock, LOOK_EVERY).await;
         }
         let _it_has_the_sender =

@@ -2,11 +2,13 @@
 //! others.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Peer, Setup, setup};
+use super::peer::{Peer, Setup, name_of, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
+use cluster_component::ports::{Clock, PubSub, Topic, sleep};
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{DrainOrder, DrainState, Pin, PinOptions};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[test]
@@ -62,6 +64,34 @@ fn a_peer_catches_up_after_a_partition_only_when_it_has_the_changes_of_the_other
 
         assert_eq!((0..60).find_map(|_| count().inspect_err(|_| cluster.run(1)).ok()), Some(2));
     }
+}
+
+#[test]
+fn no_request_waits_for_the_metrics_of_a_dead_member_for_as_long_as_other_peers_arrive() {
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(3, 3) });
+    cluster.crash(2);
+    cluster.run(60);
+    let (net, clock) = (cluster.net.clone(), Arc::clone(&cluster.peers[0].clock));
+    let arrive = async move {
+        for _ in 0..60 {
+            drop(net.join(name_of(9)).subscribe(&Topic("monitor.metrics".into()), Arc::new(|_| true)));
+            sleep(&*clock, Duration::from_secs(1)).await;
+        }
+    };
+    let clock = Arc::clone(&cluster.peers[0].clock);
+
+    let waited = cluster.ask(0, |c| async move {
+        let request = async {
+            sleep(&*clock, Duration::from_secs(5)).await;
+            let begun = clock.now().mono;
+            let (pinned, collected) = futures::join!(c.pin(Pin::new(cid(1), PinOptions::default())), c.repo_gc_local());
+            assert!(pinned.is_err() && collected.is_ok(), "{pinned:?} {collected:?}");
+            clock.now().mono - begun
+        };
+        futures::join!(arrive, request).1
+    });
+
+    assert!((10..40).contains(&waited.as_secs()), "{waited:?}");
 }
 
 #[test]
