@@ -37,6 +37,10 @@ impl Drainer<'_> {
     pub(crate) async fn run(self, record: WorkerRecord) {
         let mut orders = self.own.drain.subscribe();
         loop {
+            // The failures of a cancelled drain are no problem any more.
+            if orders.borrow().is_none() {
+                record.skipped();
+            }
             let Ok(Some(drain)) = orders.wait_for(Option::is_some).await.map(|drain| *drain) else { return };
             orders.mark_unchanged();
             // Order: a new order replaces the old one.
