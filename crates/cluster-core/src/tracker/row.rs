@@ -88,6 +88,12 @@ impl Row {
         self.status == TrackerStatus::REMOTE && self.waiting.is_some()
     }
 
+    /// Whether it shows that the daemon has had the whole copy. A row that was made anew shows nothing.
+    #[must_use]
+    pub fn has_counted(&self) -> bool {
+        self.size.is_some() || self.checked.is_some()
+    }
+
     /// Whether the copy is known to be damaged. It stays so until a check finds it whole.
     #[must_use]
     pub fn is_damaged(&self) -> bool {

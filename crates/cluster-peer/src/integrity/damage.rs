@@ -15,7 +15,7 @@ use cluster_component::refusal::RefusalCause;
 use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_core::tracker::machine::Event;
 use cluster_types::store::{Batch, StoreError, Table};
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, IpfsPinStatus, Pin};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,10 +74,22 @@ impl Integrity {
                     tracing::error!(%error, "cannot record the time of a check");
                 }
             }
-            Some(verified) => self.note_damage(&[pin.cid], &describe(verified)),
-            None => {}
+            Some(verified) if !self.forget_if_never_held(pin).await => {
+                self.note_damage(&[pin.cid], &describe(verified))
+            }
+            _ => {}
         }
         Ok(verified)
+    }
+
+    /// A pin can move to others before its content has come. Damage would say that the cluster has had it, so the row only stops
+    /// showing a kept copy.
+    async fn forget_if_never_held(&self, pin: &Pin) -> bool {
+        let Ok((None, Some(row))) = self.own_pin_and_row(pin.cid).await else { return false };
+        row.is_surplus()
+            && !row.has_counted()
+            && self.connector.pin_ls_cid(pin).await == Ok(IpfsPinStatus::Unpinned)
+            && blocking(|| self.index()?.take(vec![Event::Recover(pin.cid)])).is_ok()
     }
 
     /// The same for a copy that counts already. If the daemon answers, but keeps failing to read the copy, it is marked as damaged.

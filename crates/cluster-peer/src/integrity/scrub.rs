@@ -276,8 +276,7 @@ impl Integrity {
         let (own, row) = self.own_pin_and_row(*cid).await?;
         let is_kept = own.is_none() && row.as_ref().is_some_and(|row| row.is_surplus()) && !self.is_marked(cid)?;
         let Some(pin) = (if is_kept { blocking(|| self.state.get(cid))? } else { own }) else { return Ok(None) };
-        let has_counted =
-            row.as_ref().is_some_and(|row| (row.size.is_some() || row.checked.is_some()) && !row.is_damaged());
+        let has_counted = row.as_ref().is_some_and(|row| row.has_counted() && !row.is_damaged());
         let is_held = async || self.connector.pin_ls_cid(&pin).await.map(|held| held.satisfies(pin.max_depth));
         // It counts as readable, so a check must also find that the daemon has lost it.
         let counts_as_kept = row.as_ref().is_some_and(|row| CopyState::of(row.status, &row.error).is_kept());

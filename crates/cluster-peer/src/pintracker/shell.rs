@@ -413,7 +413,7 @@ impl TrackerShell {
 
     async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), WorkError> {
         if !self.backlog.wait(&*self.parts.consensus, &*self.parts.clock).await {
-            return Err(WorkError::Postponed(format!("{KEPT}: waiting for the changes that this peer has missed")));
+            return Err(self.postponed(cid, "waiting for the changes that this peer has missed").await);
         }
         let pin = self.synced_pin(*cid).await?;
         // The machine is about to receive that change. Until then, this may be the only copy.
@@ -449,6 +449,15 @@ impl TrackerShell {
         }
     }
 
+    /// A kept copy counts, so content is not called that if the daemon lacks its pin.
+    async fn postponed(self: &Arc<Self>, cid: &Cid, reason: &str) -> WorkError {
+        let is_lacking = match self.read_about(*cid, |this, cid| this.state.get(cid)).await {
+            Ok(Some(pin)) => self.parts.connector.pin_ls_cid(&pin).await == Ok(IpfsPinStatus::Unpinned),
+            _ => false,
+        };
+        WorkError::Postponed(if is_lacking { reason.into() } else { format!("{KEPT}: {reason}") })
+    }
+
     /// The pinset shows a change before its sync. After a power failure, a removed pin would be back without its content.
     async fn synced_pin(self: &Arc<Self>, cid: Cid) -> Result<Option<Pin>, WorkError> {
         let read = async || self.read_about(cid, |this, cid| this.state.get(cid)).await.map_err(failure);
@@ -456,7 +465,7 @@ impl TrackerShell {
         match blocking(|| self.integrity.durable.sync()) {
             // Unpins make room.
             Ok(()) | Err(StoreError::Full(_)) => {}
-            Err(error) => return Err(WorkError::Postponed(format!("{KEPT}: {error}"))),
+            Err(error) => return Err(self.postponed(&cid, &error.to_string()).await),
         }
         if read().await? == pin { Ok(pin) } else { Err(WorkError::Postponed(PINNED_MEANWHILE.into())) }
     }

@@ -1,12 +1,13 @@
 //! Background work that panics or fails.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Setup, setup};
+use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Copies as _, Pins as _};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::scheduler::INJECTED_PANIC;
-use cluster_types::Pin;
+use cluster_types::copies::CopyState;
+use cluster_types::{DrainOrder, Pin};
 use futures::TryStreamExt;
 
 #[test]
@@ -88,4 +89,38 @@ fn expiry_counts_as_failed_while_no_other_member_is_present() {
     cluster.run(300);
 
     assert!(cluster.peers[0].failures_of("cluster-expire") > 0 && cluster.stored(0, 1).is_some());
+}
+
+#[test]
+fn a_cancelled_drain_leaves_no_problem() {
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(3, 3) });
+    cluster.pin(0, 1);
+    let order = |cluster: &Cluster, order| cluster.ask(0, move |c| async move { c.drain(Some(order)).await });
+    order(&cluster, DrainOrder::Drain).expect("ordered");
+    (1..3).for_each(|number| cluster.crash(number));
+    cluster.run(900);
+    assert!(cluster.peers[0].failures_of("cluster-drain") > 0);
+
+    order(&cluster, DrainOrder::Cancel).expect("cancelled");
+    (1..3).for_each(|number| cluster.change(number, Peer::start));
+    cluster.run(120);
+
+    assert_eq!(cluster.ask(0, |c| c.health()).expect("a report").problems, [""; 0]);
+}
+
+#[test]
+fn a_pin_that_has_moved_before_its_content_came_is_neither_kept_nor_lost() {
+    let mut cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), embeds: true, ..setup(1, 1) });
+    cluster.run(20);
+    cluster.pin_at(0, u8::MAX, cluster.id(0));
+    cluster.run(10);
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+    cluster.run(20);
+    (1..3).for_each(|number| cluster.crash(number));
+    cluster.run(600);
+
+    let own = cluster.ask(0, |c| async move { c.status_local(&cid(u8::MAX)).await }).expect("a status").status;
+
+    assert_eq!(CopyState::of(own.status, &own.error), CopyState::Elsewhere, "{own:?}");
+    assert!(own.error.contains("has missed"), "{own:?}");
 }

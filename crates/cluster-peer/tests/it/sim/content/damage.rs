@@ -231,7 +231,10 @@ impl World {
             let [says_ok, says_critical] = [Condition::Ok, Condition::Critical]
                 .map(|condition| self.running().into_iter().find(|number| self.says(*number, condition)));
             if let Some(number) = says_critical.filter(|_| self.items.iter().all(|item| self.copies_of(item) > 0)) {
-                return Err(self.with_history(&format!("{number} says critical, but all content is readable")));
+                let problems = self.cluster.ask(number, |c| c.health()).map(|health| health.problems);
+                return Err(
+                    self.with_history(&format!("{number} says critical, but all content is readable: {problems:?}"))
+                );
             }
             match (self.unreadable(), says_ok) {
                 (None, _) => return Ok(()),
