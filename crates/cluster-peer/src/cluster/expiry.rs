@@ -226,8 +226,8 @@ impl MainCluster {
         if knows_others {
             actors = &actors & &self.roster.present().await?;
         }
-        // A peer of the reference shows no renewal that it has acknowledged while its batch is open. So all wait for the grace.
-        let actors = (!self.roster.has_bridged_members()).then_some(&actors);
+        // A peer of the reference or of an earlier build shows no renewal that it has acknowledged while its batch is open. So all wait for the grace.
+        let actors = (!self.roster.can_have_open_batches()).then_some(&actors);
         let has_versions = due.iter().any(|cid| self.is_expired_version(cid, now));
         let round = Round { now, ends_versions: has_versions && self.knows_all_renewals().await? };
         let mut outcome = match has_versions && !round.ends_versions {

@@ -1,6 +1,7 @@
 //! Gets the changes that this peer has missed, for callers that conclude something from what the pinset lacks.
 
 use super::MainCluster;
+use super::readiness::ANNOUNCED_WITHIN;
 use crate::census::CALL_TIMEOUT;
 use cluster_component::component::CatchUp;
 use cluster_component::errors::ClusterError;
@@ -34,7 +35,8 @@ impl MainCluster {
         if answer != CatchUp::Unsupported || self.config.follower_mode {
             return Ok(answer);
         }
-        by_sample(self.witness_by_sample(peer).await, self.state.is_empty()?)
+        let has_announced = self.roster.is_up_for(&peer, ANNOUNCED_WITHIN);
+        by_sample(self.witness_by_sample(peer).await, self.state.is_empty()?, has_announced)
     }
 
     /// Whether every member that this peer knows of answers, and its changes are here. Any can be the only one that has a pin.
@@ -71,11 +73,13 @@ impl MainCluster {
     }
 }
 
-/// A peer of the reference whose daemon is down lists nothing, which shows nothing.
-fn by_sample(sample: Option<Witness>, is_empty_here: bool) -> Result<CatchUp, ClusterError> {
+/// A peer of the reference whose daemon is down lists nothing, which shows nothing. Nor does a part of its pins, unless it has
+/// had the time to announce what it has taken while it was out of reach.
+fn by_sample(sample: Option<Witness>, is_empty_here: bool, has_announced: bool) -> Result<CatchUp, ClusterError> {
     match sample {
         Some(Witness::Ahead) => Err(ClusterError::NotReady(BEHIND)),
         Some(Witness::New) if !is_empty_here => Ok(CatchUp::Unanswered),
+        Some(Witness::Unknown) if !has_announced => Ok(CatchUp::Unanswered),
         None => Ok(CatchUp::Unanswered),
         Some(_) => Ok(CatchUp::Unsupported),
     }
@@ -101,9 +105,16 @@ mod tests {
         let samples = [None, Some(Witness::New), Some(Witness::Level), Some(Witness::Ahead)];
 
         assert_eq!(
-            samples.map(|sample| by_sample(sample, false).ok()),
+            samples.map(|sample| by_sample(sample, false, true).ok()),
             [Some(Unanswered), Some(Unanswered), Some(Unsupported), None]
         );
+    }
+
+    #[test]
+    fn a_part_of_the_pins_of_such_a_peer_counts_only_when_it_has_announced_its_changes() {
+        let answers = [false, true].map(|has_announced| by_sample(Some(Witness::Unknown), false, has_announced));
+
+        assert_eq!(answers, [Ok(Unanswered), Ok(Unsupported)]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Keeps the content whose pin can wait in the open batch of a peer of the reference: with `batching`, that acknowledges a pin before any
+//! Keeps the content whose pin can wait in the open batch of a peer of the reference or of an earlier build: with `batching`, that acknowledges a pin before any
 //! peer has it. These are the blocks that it has sent, for which it makes no call that protects them, and pins that it has listed until they
 //! ended by themselves. Nothing shows what a batch contains, so only time ends this.
 //!
@@ -22,9 +22,10 @@ use std::sync::Arc;
 const PREFIX: &[u8] = b"sent/";
 
 impl MainCluster {
-    /// The sender of a stream is not known, so all count while any peer needs the bridge.
+    /// The sender of a stream is not known, so all count while any peer needs the bridge, or can have an open batch.
     pub(super) fn keep_sent(&self, roots: &[Cid]) -> Result<(), ClusterError> {
-        if self.parts.consensus.history().is_none_or(|history| history.waits_for.is_empty()) {
+        let is_bridged = self.parts.consensus.history().is_some_and(|history| !history.waits_for.is_empty());
+        if !is_bridged && !self.roster.can_have_open_batches() {
             return Ok(());
         }
         let now = self.parts.clock.now().wall.unix_nanos().to_be_bytes();
@@ -77,15 +78,15 @@ impl MainCluster {
         let needing = self.only_at(peer, || self.just_ended_among(&members)).await?;
         Ok(needing.map(|cid| {
             Waiting::without_pins(format!(
-                "it can have the only copy of {cid}, whose pin has just ended, and a Go peer can have a renewal in its open \
-                 batch: wait until no such pin has ended for five minutes"
+                "it can have the only copy of {cid}, whose pin has just ended, and a Go peer or an earlier build can have a \
+                 renewal in its open batch: wait until no such pin has ended for five minutes"
             ))
         }))
     }
 
     /// The members that can be asked for their removals. `None`: no peer can have an open batch.
     async fn members_next_to_batches(&self) -> Result<Option<BTreeSet<PeerId>>, ClusterError> {
-        if !self.feed.is_open() || !self.roster.has_bridged_members() {
+        if !self.feed.is_open() || !self.roster.can_have_open_batches() {
             return Ok(None);
         }
         let mut members = self.roster.quorum().await?.present;

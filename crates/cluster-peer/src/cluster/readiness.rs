@@ -38,7 +38,7 @@ const RECEIVED_WITHIN: Duration = Duration::from_secs(10);
 const PAUSES: Backoff = Backoff::new(LOOK_EVERY, Duration::from_secs(3));
 
 /// The reference announces its pins at least so often.
-const ANNOUNCED_WITHIN: Duration = Duration::from_secs(130);
+pub(super) const ANNOUNCED_WITHIN: Duration = Duration::from_secs(130);
 
 /// How many pins of a peer of the reference are looked up here. If it has more, only its announcement counts.
 const SAMPLE: usize = 1_000;

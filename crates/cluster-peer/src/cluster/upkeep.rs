@@ -94,8 +94,8 @@ impl MainCluster {
         let ipfs_down = self.daemon_is_down.load(Ordering::Relaxed);
         let consensus = &self.parts.consensus;
         let follower = self.config.follower_mode;
-        let notes =
-            Notes { drain, follower, ipfs_down, raft: consensus.key() == "raft", cluster: consensus.cluster_id() };
+        let [raft, unbatched] = ["raft", "crdt"].map(|key| consensus.key() == key);
+        let notes = Notes { drain, follower, ipfs_down, raft, unbatched, cluster: consensus.cluster_id() };
         let ping = self.ping_of(self.parts.rpc.me(), notes.with(value));
         if let Err(error) = self.parts.monitor.publish(ping).await {
             tracing::warn!(%error, "the ping could not be published");

@@ -141,9 +141,9 @@ impl Feed {
         if self.is_follower { Duration::ZERO } else { self.config.get().trash_retention.get() }
     }
 
-    /// For how long a removal stays in any case, and at most. Next to a peer of the reference, collections need the latest ones.
+    /// For how long a removal stays in any case, and at most. Next to an open batch, collections need the latest ones.
     fn removals_kept(&self) -> Range<Duration> {
-        let least = if self.roster.has_bridged_members() { BATCHED_WITHIN } else { Duration::ZERO };
+        let least = if self.roster.can_have_open_batches() { BATCHED_WITHIN } else { Duration::ZERO };
         least..self.trash_retention().max(least)
     }
 

@@ -77,7 +77,7 @@ impl Planner {
         let is_confirmed = |votes: &Votes| {
             !votes.has_objection && (quorum.is_reached_by(votes.exact) || votes.all == quorum.members.max(1))
         };
-        let awaits_all = self.roster.has_bridged_members();
+        let awaits_all = self.roster.can_have_open_batches();
         let mut answered = 0;
         while (awaits_all || !votes.iter().all(is_confirmed))
             && let Some(answer) = answers.next().await

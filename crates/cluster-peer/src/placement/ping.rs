@@ -18,6 +18,9 @@ pub(crate) struct Notes {
     /// Whether the peer uses raft. With crdt, every other peer that sends pings is a member.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) raft: bool,
+    /// Whether it uses crdt, and passes each change on when it acknowledges it. Earlier builds can keep it in an open batch.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) unbatched: bool,
     /// The identity of its cluster. Clusters with the same secret hear the pings of each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<u64>,
@@ -76,6 +79,7 @@ mod tests {
             follower: true,
             ipfs_down: true,
             raft: true,
+            unbatched: true,
             cluster: Some(u64::MAX),
         };
 

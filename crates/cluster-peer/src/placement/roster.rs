@@ -6,7 +6,7 @@ use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::component::{Consensus, Leadership, PeerMonitor, StateRead};
 use cluster_component::config::Live;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::Clock;
+use cluster_component::ports::{Clock, Network};
 use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, Fate, Member, Reach};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
@@ -24,7 +24,7 @@ const PREFIX: &[u8] = b"member/";
 /// The most members that are stored. A cluster that trusts everybody can be joined by anybody who has its secret.
 const MEMBERS_MAX: usize = 10_000;
 
-/// How long a change that a peer of the reference has acknowledged can take to arrive: seconds, or as long as its batch.
+/// How long a change that a peer with an open batch has acknowledged can take to arrive: seconds, or as long as its batch.
 pub(crate) const BATCHED_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Whether this peer is draining.
@@ -37,6 +37,7 @@ pub(crate) struct Roster {
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     monitor: Arc<dyn PeerMonitor>,
+    network: Arc<dyn Network>,
     store: Arc<dyn Datastore>,
     clock: Arc<dyn Clock>,
     is_draining: IsDraining,
@@ -127,6 +128,7 @@ impl Roster {
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             monitor: Arc::clone(&parts.monitor),
+            network: Arc::clone(&parts.network),
             store: Arc::clone(&parts.store),
             clock: Arc::clone(&parts.clock),
             is_draining,
@@ -268,9 +270,18 @@ impl Roster {
             && !self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
     }
 
-    /// Whether a peer of the reference is known that can change the pinset, present or not.
-    pub(crate) fn has_bridged_members(&self) -> bool {
-        self.bridged().iter().any(|peer| self.is_voter(peer))
+    /// Whether a member can have acknowledged changes in an open batch, where no other sees them: one of the reference, present or
+    /// not, or of an earlier build. One that is connected counts until its ping says otherwise.
+    pub(crate) fn can_have_open_batches(&self) -> bool {
+        if self.consensus.key() != "crdt" {
+            return false;
+        }
+        let can_batch = |peer: &PeerId| match self.monitor.latest_for("ping", peer) {
+            Some(ping) if !ping.value.is_empty() => !Heard::of(ping.value).notes.unbatched,
+            _ => self.network.connected().contains(peer),
+        };
+        let known = Vec::from_iter(self.rows.lock().known.keys().copied());
+        known.into_iter().filter(can_batch).chain(self.bridged()).any(|peer| self.is_voter(&peer))
     }
 
     /// The known peers of the reference, also its followers.
@@ -414,8 +425,12 @@ impl Roster {
 
     /// Whether a peer has been up for the delay, so that its errors are not those of a restart.
     pub(super) fn is_steady(&self, peer: &PeerId) -> bool {
-        let (now, since) = (self.clock.now().mono, self.since.lock().get(peer).copied());
-        matches!((since, *self.delay.get()), (Some(Since::Up(since)), Some(delay)) if now >= since + delay)
+        self.delay.get().is_some_and(|delay| self.is_up_for(peer, delay))
+    }
+
+    pub(crate) fn is_up_for(&self, peer: &PeerId, span: Duration) -> bool {
+        let now = self.clock.now().mono;
+        matches!(self.since.lock().get(peer), Some(Since::Up(since)) if now >= *since + span)
     }
 
     /// The members that were lost and are up again, until [`settle`](Self::settle) is called for them.

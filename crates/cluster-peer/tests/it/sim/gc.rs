@@ -168,6 +168,30 @@ fn a_collection_keeps_a_pin_that_the_daemon_has_just_lost() {
 }
 
 #[test]
+fn a_collection_keeps_what_has_just_expired_next_to_an_earlier_build() {
+    for is_earlier in [false, true] {
+        let cluster = Cluster::of(2, &setup(-1, -1));
+        cluster.run(20);
+        let mut ping = cluster.peers[0].monitor().latest_for("ping", &cluster.id(1)).expect("a ping");
+        if is_earlier {
+            cluster.net.mute(&cluster.id(1));
+            cluster.run(1);
+            ping.value = r#"{"peer_name":"earlier"}"#.into();
+            ping.expire = ping.expire.saturating_add(Duration::from_secs(3_600));
+            cluster.peers[0].monitor().log_metric(ping);
+        }
+        let pin = Pin::new(root(0), cluster.expiring_in(10));
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+        let is_kept = || cluster.ask(0, |c| c.roots().try_concat()).expect("listed").contains(&root(0));
+
+        cluster.run(150);
+        assert_eq!((is_kept(), cluster.peers[0].consensus().state().is_empty()), (is_earlier, Ok(true)));
+        cluster.run(400);
+        assert!(!is_kept());
+    }
+}
+
+#[test]
 fn a_collection_keeps_the_trash_while_a_member_can_have_restored_a_pin() {
     for (raft, by_majority) in [(None, true), (Some(founded_by(3)), false)] {
         let cluster = Cluster::of(3, &Setup { raft, ..setup(-1, -1) });

@@ -146,6 +146,7 @@ struct Running {
     rpc: Rpc,
     cluster: Arc<MainCluster>,
     consensus: Arc<dyn Consensus>,
+    monitor: Arc<PubsubMonitor>,
     tracker: Arc<TrackerComponent>,
     connector: Arc<dyn IpfsConnector>,
     /// The components, in the order in which they were started.
@@ -242,6 +243,10 @@ impl Peer {
 
     pub(super) fn consensus(&self) -> Arc<dyn Consensus> {
         Arc::clone(&self.running.as_ref().expect("it runs").consensus)
+    }
+
+    pub(super) fn monitor(&self) -> &dyn PeerMonitor {
+        &*self.running.as_ref().expect("it runs").monitor
     }
 
     pub(super) fn adder(&self) -> Arc<dyn Adder> {
@@ -415,7 +420,7 @@ impl Peer {
         gc_roots.bind(&(Arc::clone(&cluster) as _));
         let backups = self.backups(&rpc, &tasks, &settings, ground);
         rpc.bind(cluster.components(backups.clone().map(|backups| backups as _)));
-        let mut components: Vec<Arc<dyn Component>> = vec![Arc::clone(&consensus) as _, monitor];
+        let mut components: Vec<Arc<dyn Component>> = vec![Arc::clone(&consensus) as _, Arc::clone(&monitor) as _];
         components.extend(node.map(|node| node as _));
         components.extend([Arc::clone(&tracker) as Arc<dyn Component>, Arc::clone(&cluster) as _]);
         components.extend(backups.map(|backups| backups as _));
@@ -429,7 +434,7 @@ impl Peer {
             tasks.spawn_until_stopped("join", async move { drop(consensus.add_peer(me).await) });
         }
         self.running =
-            Some(Running { group, tasks, rpc, cluster, consensus, tracker, connector, settings, components });
+            Some(Running { monitor, group, tasks, rpc, cluster, consensus, tracker, connector, settings, components });
     }
 
     fn backups(
