@@ -74,7 +74,7 @@ impl Caller {
         let reply = reply.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "no reply in time"))??;
         let mut reply = Reply::decode(reply).map_err(|error| RpcError::new(RpcErrorKind::Failed, error.to_string()))?;
         if let Some(report) = reply.report.take().filter(|_| reply.cluster_name.as_ref() == Some(&self.cluster_name)) {
-            orders.send(Order::event(Event::Report(peer, report))).await;
+            orders.send(Order::event(Event::Report(peer, *report))).await;
         }
         Ok(reply)
     }

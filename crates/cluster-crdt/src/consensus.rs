@@ -24,7 +24,7 @@ use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_core::crdt::bridge::delta::decode_heads;
 use cluster_core::crdt::bridge::holding;
-use cluster_core::crdt::bridge::roster::{Peers, Report};
+use cluster_core::crdt::bridge::roster::Peers;
 use cluster_core::crdt::set::Space;
 use cluster_core::crdt::set::message::{Announcement, Message};
 use cluster_core::crdt::{Event, Settings};
@@ -173,8 +173,8 @@ impl CrdtConsensus {
         orders.send(Order::Serve(space, Box::new(request), reply)).await;
         let mut reply = replied.await.map_err(|_| ConsensusError::NotRunning)??;
         reply.cluster_name = Some(self.config.cluster_name.clone());
-        reply.report = Some(self.shared.report(&self.settings(), |peer| self.trust.read().includes(peer)))
-            .filter(Report::awaits_peer);
+        let report = self.shared.report(&self.settings(), |peer| self.trust.read().includes(peer));
+        reply.report = report.awaits_peer().then(|| Box::new(report));
         Ok(reply.encode_to_vec().into())
     }
 

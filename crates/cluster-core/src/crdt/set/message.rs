@@ -166,8 +166,8 @@ pub struct Reply {
     #[prost(string, optional, tag = "5")]
     pub cluster_name: Option<String>,
     /// The peer's report, while it knows a peer of the reference. So nobody gets its changes without knowing of that one.
-    #[prost(message, optional, tag = "6")]
-    pub report: Option<Report>,
+    #[prost(message, optional, boxed, tag = "6")]
+    pub report: Option<Box<Report>>,
 }
 
 /// A part of a peer's context, or of its rows.
