@@ -39,8 +39,9 @@ impl MainCluster {
         let lists = async move {
             self.wait_for_only_pinset().await?;
             let begun = self.parts.clock.now().mono;
-            // First, because the other lists must have the changes that this brings.
+            // First, because the other lists must have the changes that these bring.
             let is_behind = self.can_lack_changes().await;
+            let sent = self.sent_streams().await?.into_values().flatten().collect();
             let missing = self.roster.missing().await?;
             let unproven = self.unproven_except(self.parts.rpc.me()).await?;
             let removed = Arc::clone(&self).needed_without_pin(is_behind, unproven.first().copied());
@@ -54,7 +55,7 @@ impl MainCluster {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
             });
-            let uploads = stream::iter([self.sent_roots()]).chain(self.awaited_uploads());
+            let uploads = stream::iter([Ok(sent)]).chain(self.awaited_uploads());
             let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
             let this = Arc::clone(&self);

@@ -136,8 +136,9 @@ impl MainCluster {
             return Err(ClusterError::NotReady(LACKS_PINSET));
         }
         self.parts.connector.check_has_pins().await?;
-        // First, because the other checks must have the changes that this brings.
+        // First, because the other checks must have the changes that these bring.
         let mut waiting = Vec::from_iter(self.trash_needed_at(self.parts.rpc.me()).await?);
+        waiting.extend(Box::pin(self.sent_only_here()).await?);
         let replacements = self.replacements()?;
         self.former_copies().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, FORMER, cid));
         // Before the pinset is read: a shard that is pinned again meanwhile is found there.

@@ -1,6 +1,6 @@
 //! Keeps the content whose pin can wait in the open batch of a peer of the reference or of an earlier build: with `batching`, that acknowledges a pin before any
 //! peer has it. These are the blocks that it has sent, for which it makes no call that protects them, and pins that it has listed until they
-//! ended by themselves. Nothing shows what a batch contains, so only time ends this.
+//! ended by themselves. Nothing shows what a batch contains, so this ends only when its time is over.
 //!
 //! ```text
 //! peer   "sent/" time in Unix nanoseconds │ sort key  → empty
@@ -8,14 +8,14 @@
 
 use super::MainCluster;
 use crate::placement::BATCHED_WITHIN;
-use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
+use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
 use cluster_types::trash::Removed;
 use cluster_types::{Cid, PeerId, Pin, PinOptions, Timestamp, Waiting};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -34,22 +34,44 @@ impl MainCluster {
         Ok(blocking(|| self.parts.store.write(batch).and_then(|()| self.parts.store.sync()))?)
     }
 
-    /// The roots that garbage collection must keep. The rows of the others are removed.
-    pub(super) fn sent_roots(&self) -> Result<Vec<Cid>, ClusterError> {
+    /// The ends of the streams whose pins can still come, by their times. The rows of the others are removed. That takes more than
+    /// time: the sender can be cut off.
+    pub(super) async fn sent_streams(&self) -> Result<BTreeMap<Timestamp, Vec<Cid>>, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let mut roots = Vec::new();
+        let mut streams = BTreeMap::<_, Vec<Cid>>::new();
         let mut ended = Batch::new();
         blocking(|| {
             self.parts.store.scan_prefix(Table::Peer, PREFIX, &mut |key, _| {
-                match read(key).filter(|(at, _)| now.saturating_since(*at) < BATCHED_WITHIN) {
-                    Some((_, root)) => roots.push(root),
-                    None => ended.delete(Table::Peer, key.to_vec()),
+                let row = read(key).inspect(|(at, root)| streams.entry(*at).or_default().push(*root));
+                if row.is_none_or(|(at, _)| now.saturating_since(at) >= BATCHED_WITHIN) {
+                    ended.delete(Table::Peer, key.to_vec());
                 }
                 ControlFlow::Continue(())
-            })?;
-            if ended.is_empty() { Ok(()) } else { self.parts.store.write(ended) }
+            })
         })?;
-        Ok(roots)
+        if !ended.is_empty() && self.has_acknowledged_changes().await {
+            streams.retain(|at, _| now.saturating_since(*at) < BATCHED_WITHIN);
+            blocking(|| self.parts.store.write(ended))?;
+        }
+        Ok(streams)
+    }
+
+    /// Why this peer cannot leave: it has a block of such a stream that no staying member shows, and no pin has come for it.
+    pub(super) async fn sent_only_here(&self) -> Result<Option<Waiting>, ClusterError> {
+        let streams = self.sent_streams().await?.into_values();
+        let lacks_pin = |ends: &Vec<Cid>| ends.iter().all(|end| self.state.contains(end) != Ok(true));
+        let roots = blocking(|| Vec::from_iter(streams.filter(lacks_pin).flatten()));
+        if roots.is_empty() {
+            return Ok(None);
+        }
+        let pages =
+            || stream::iter(Vec::from_iter(roots.chunks(PAGE_MAX).map(|page| Ok(as_pins(page.to_vec()))))).boxed();
+        Ok(self.only_at(self.parts.rpc.me(), pages).await?.map(|cid| {
+            Waiting::without_pins(format!(
+                "it can have the only copy of {cid}, which was just uploaded, and a Go peer or an earlier build can have its pin \
+                 in an open batch: wait for five minutes, and start the members that are down"
+            ))
+        }))
     }
 
     /// The pins that have ended without a client's order, and so recently that a renewal can be on its way: by their expiry, or as
@@ -62,7 +84,6 @@ impl MainCluster {
             |Removed { removed_at, pin, owner, .. }: &Removed| pin.is_expired(*removed_at) || owner.is_followed();
         let own = Arc::clone(&self.feed).removed_pins_since(since, others.clone(), has_ended);
         let unseen = Vec::from_iter(others.iter().map(|member| Arc::clone(&self.feed).removed_only_at(*member, since)));
-        let as_pins = |cids: Vec<Cid>| cids.into_iter().map(|cid| Pin::new(cid, PinOptions::default())).collect();
         own.chain(stream::iter(unseen).flatten().map_ok(as_pins)).boxed()
     }
 
@@ -95,6 +116,10 @@ impl MainCluster {
         members.retain(|member| !self.parts.rpc.is_silent(member));
         Ok(Some(members))
     }
+}
+
+fn as_pins(cids: Vec<Cid>) -> Vec<Pin> {
+    cids.into_iter().map(|cid| Pin::new(cid, PinOptions::default())).collect()
 }
 
 fn read(key: &[u8]) -> Option<(Timestamp, Cid)> {
