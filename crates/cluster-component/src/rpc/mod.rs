@@ -8,6 +8,7 @@ mod bytes;
 mod caller;
 mod client;
 mod codec;
+mod details;
 mod error;
 mod method;
 mod remote;

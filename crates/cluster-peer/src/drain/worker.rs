@@ -32,6 +32,8 @@ const LISTED_WITHIN: Duration = Duration::from_secs(60);
 const NOT_LISTED: &str = "its IPFS daemon does not list its pins, and can have some that the pinset lacks: see `ipfs pin ls` \
                           there before you delete its data";
 
+const UNRECORDED: &str = "its IPFS daemon has pins that are allocated to other peers, which must confirm their copies";
+
 impl Drainer<'_> {
     /// Waits for orders to drain, and carries them out.
     pub(crate) async fn run(self, record: WorkerRecord) {
@@ -71,6 +73,7 @@ impl Drainer<'_> {
         let mut machine = HandOver::new(drain, clock.now().mono, limit);
         let mut common = CommonPins::new(self, self.parts.rpc.me());
         let mut unlisted = None;
+        let mut has_taken_over = false;
         let mut drained_with = None;
         loop {
             let pinset = self.parts.consensus.state().digest().ok();
@@ -81,7 +84,8 @@ impl Drainer<'_> {
             }
             let was_drained = drained_with.take().is_some();
             let time_left = machine.time_left(now).map(|time| time + OVERTIME);
-            let measured = in_time(clock, time_left, self.measure(&machine, now, &mut common)).await;
+            let measured =
+                in_time(clock, time_left, self.measure(&machine, now, &mut common, &mut has_taken_over)).await;
             match measured.unwrap_or(Err(ClusterError::NotReady("the peers have not answered in time"))) {
                 Ok(measured) => {
                     record.inspect(|record| record.succeeded());
@@ -142,6 +146,7 @@ impl Drainer<'_> {
         machine: &HandOver,
         now: Duration,
         common: &mut CommonPins,
+        has_taken_over: &mut bool,
     ) -> Result<Measured, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
         let allocated = self.allocated_here()?;
@@ -164,7 +169,14 @@ impl Drainer<'_> {
             ..Measured::default()
         };
         if machine.needs_kept(now, &measured) {
-            let kept = self.host.kept_only_here().await?;
+            let mut kept = self.host.kept_only_here().await?;
+            // Only now is the pinset known to be here. A daemon that is down must not hold up the drain.
+            if !*has_taken_over
+                && let Some(Ok(is_any)) = in_time(&*self.parts.clock, LISTED_WITHIN, self.take_over_unrecorded()).await
+            {
+                *has_taken_over = true;
+                kept.extend(is_any.then(|| Waiting::without_pins(UNRECORDED.into())));
+            }
             measured.kept = Some(pins_left(&kept));
             measured.waiting.extend(kept);
         }

@@ -10,7 +10,9 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{Cid, DrainOrder, DrainProgress, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
+use cluster_types::{
+    Cid, Condition, DrainOrder, DrainProgress, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp,
+};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 
@@ -167,18 +169,46 @@ fn a_collection_keeps_a_pin_that_the_daemon_has_just_lost() {
     assert_eq!(cluster.ask(0, |c| c.roots().try_concat()), Ok(vec![lost]));
 }
 
+/// For five minutes, the first peer has only a ping without notes from this one.
+fn pass_for_earlier_build(cluster: &Cluster, number: usize) {
+    let mut ping = cluster.peers[0].monitor().latest_for("ping", &cluster.id(number)).expect("a ping");
+    cluster.net.mute(&cluster.id(number));
+    cluster.run(1);
+    ping.value = r#"{"peer_name":"earlier"}"#.into();
+    ping.expire = ping.expire.saturating_add(Duration::from_secs(300));
+    cluster.peers[0].monitor().log_metric(ping);
+}
+
+#[test]
+fn sim_an_upload_from_an_earlier_build_stays_and_holds_up_a_drain_until_that_peer_answers() {
+    let cluster = Cluster::of(3, &Setup { embeds: true, ..setup(1, 1) });
+    cluster.run(20);
+    pass_for_earlier_build(&cluster, 1);
+    store(&cluster, 0, file(0));
+    cluster.peers[0].cluster().expect("it runs").note_sent(&[root(0)]).expect("noted");
+    let progress = |order| cluster.ask(0, move |c| async move { c.drain(order).await }).expect("asked");
+    progress(Some(DrainOrder::Drain));
+    cluster.run(60);
+    assert!(format!("{:?}", progress(None)).contains("just uploaded"));
+
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(2)], &[cluster.id(1)]]);
+    cluster.run(600);
+    collect(&cluster);
+    assert_eq!((has_first_file(&cluster, 0), progress(None).state), (Some(true), DrainState::Draining));
+    cluster.net.heal();
+
+    assert!(drains(&cluster));
+    collect(&cluster);
+    assert_eq!(has_first_file(&cluster, 0), Some(false));
+}
+
 #[test]
 fn a_collection_keeps_what_has_just_expired_next_to_an_earlier_build() {
     for is_earlier in [false, true] {
         let cluster = Cluster::of(2, &setup(-1, -1));
         cluster.run(20);
-        let mut ping = cluster.peers[0].monitor().latest_for("ping", &cluster.id(1)).expect("a ping");
         if is_earlier {
-            cluster.net.mute(&cluster.id(1));
-            cluster.run(1);
-            ping.value = r#"{"peer_name":"earlier"}"#.into();
-            ping.expire = ping.expire.saturating_add(Duration::from_secs(3_600));
-            cluster.peers[0].monitor().log_metric(ping);
+            pass_for_earlier_build(&cluster, 1);
         }
         let pin = Pin::new(root(0), cluster.expiring_in(10));
         cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
@@ -186,6 +216,7 @@ fn a_collection_keeps_what_has_just_expired_next_to_an_earlier_build() {
 
         cluster.run(150);
         assert_eq!((is_kept(), cluster.peers[0].consensus().state().is_empty()), (is_earlier, Ok(true)));
+        cluster.net.heal();
         cluster.run(400);
         assert!(!is_kept());
     }
@@ -275,6 +306,43 @@ fn a_drained_peer_drains_again_while_it_has_the_only_blocks_of_a_new_pin() {
         progress.state == DrainState::Draining && progress.waiting.iter().any(|why| why.example == root(0)),
         "{progress:?}"
     );
+}
+
+#[test]
+fn a_copy_without_a_row_is_not_given_up_for_a_damaged_one() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let cid = cluster.pin_at(0, 1, cluster.id(1)).cid;
+    cluster.run(30);
+    let [former, holder] = [0, 1].map(|number| &cluster.peers[number].daemon);
+    let pinned = holder.holds(&cid).expect("pinned");
+    former.world().pins.insert(cid, pinned);
+    holder.corrupt(cid);
+    holder.world().unpinnable.insert(cid, "no space left".into());
+
+    assert!(!drains(&cluster) && former.holds(&cid).is_some());
+    holder.world().unpinnable.clear();
+    cluster.run(3_600);
+
+    assert!(drains(&cluster), "{:?}", cluster.ask(0, |c| async move { c.drain(None).await }));
+    assert_eq!((holder.read(cid), holder.holds(&cid), former.holds(&cid)), (true, Some(pinned), None));
+}
+
+#[test]
+fn content_is_not_lost_while_a_daemon_has_it_without_a_row() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let cid = cluster.pin_at(0, 1, cluster.id(1)).cid;
+    cluster.run(30);
+    let [former, holder] = [0, 1].map(|number| &cluster.peers[number].daemon);
+    let pinned = holder.holds(&cid).expect("pinned");
+    holder.world().unpinnable.insert(cid, "no space left".into());
+    holder.wipe();
+    cluster.run(900);
+    let health = || cluster.ask(0, |c| c.health()).expect("a report").status;
+    assert_eq!(health(), Condition::Critical);
+
+    former.world().pins.insert(cid, pinned);
+
+    assert_eq!(health(), Condition::Degraded);
 }
 
 #[test]
