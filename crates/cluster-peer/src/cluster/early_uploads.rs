@@ -250,7 +250,7 @@ impl Worker for Settling {
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        self.0.sent_streams().await?;
+        self.0.sent_roots().await?;
         self.0.settle_early_uploads().await.map(|()| Step::Done)
     }
 

@@ -41,7 +41,7 @@ impl MainCluster {
             let begun = self.parts.clock.now().mono;
             // First, because the other lists must have the changes that these bring.
             let is_behind = self.can_lack_changes().await;
-            let sent = self.sent_streams().await?.into_values().flatten().collect();
+            let sent = self.sent_roots().await?;
             let missing = self.roster.missing().await?;
             let unproven = self.unproven_except(self.parts.rpc.me()).await?;
             let removed = Arc::clone(&self).needed_without_pin(is_behind, unproven.first().copied());

@@ -15,7 +15,7 @@ use cluster_types::store::{Batch, DatastoreReadExt, Table};
 use cluster_types::trash::Removed;
 use cluster_types::{Cid, PeerId, Pin, PinOptions, Timestamp, Waiting};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -34,15 +34,15 @@ impl MainCluster {
         Ok(blocking(|| self.parts.store.write(batch).and_then(|()| self.parts.store.sync()))?)
     }
 
-    /// The ends of the streams whose pins can still come, by their times. The rows of the others are removed. That takes more than
+    /// The ends of the streams whose pins can still come. The rows of the others are removed. That takes more than
     /// time: the sender can be cut off.
-    pub(super) async fn sent_streams(&self) -> Result<BTreeMap<Timestamp, Vec<Cid>>, ClusterError> {
+    pub(super) async fn sent_roots(&self) -> Result<Vec<Cid>, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let mut streams = BTreeMap::<_, Vec<Cid>>::new();
+        let mut rows = Vec::new();
         let mut ended = Batch::new();
         blocking(|| {
             self.parts.store.scan_prefix(Table::Peer, PREFIX, &mut |key, _| {
-                let row = read(key).inspect(|(at, root)| streams.entry(*at).or_default().push(*root));
+                let row = read(key).inspect(|row| rows.push(*row));
                 if row.is_none_or(|(at, _)| now.saturating_since(at) >= BATCHED_WITHIN) {
                     ended.delete(Table::Peer, key.to_vec());
                 }
@@ -50,17 +50,16 @@ impl MainCluster {
             })
         })?;
         if !ended.is_empty() && self.has_acknowledged_changes().await {
-            streams.retain(|at, _| now.saturating_since(*at) < BATCHED_WITHIN);
+            rows.retain(|(at, _)| now.saturating_since(*at) < BATCHED_WITHIN);
             blocking(|| self.parts.store.write(ended))?;
         }
-        Ok(streams)
+        Ok(rows.into_iter().map(|(_, root)| root).collect())
     }
 
-    /// Why this peer cannot leave: it has a block of such a stream that no staying member shows, and no pin has come for it.
+    /// Why this peer cannot leave: it has a block below such an end that no staying member shows, and no pin has come for that end.
     pub(super) async fn sent_only_here(&self) -> Result<Option<Waiting>, ClusterError> {
-        let streams = self.sent_streams().await?.into_values();
-        let lacks_pin = |ends: &Vec<Cid>| ends.iter().all(|end| self.state.contains(end) != Ok(true));
-        let roots = blocking(|| Vec::from_iter(streams.filter(lacks_pin).flatten()));
+        let mut roots = self.sent_roots().await?;
+        blocking(|| roots.retain(|root| !matches!(self.state.get(root), Ok(Some(pin)) if pin.max_depth != 0)));
         if roots.is_empty() {
             return Ok(None);
         }

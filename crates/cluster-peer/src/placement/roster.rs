@@ -276,12 +276,20 @@ impl Roster {
         if self.consensus.key() != "crdt" {
             return false;
         }
-        let can_batch = |peer: &PeerId| match self.monitor.latest_for("ping", peer) {
-            Some(ping) if !ping.value.is_empty() => !Heard::of(ping.value).notes.unbatched,
-            _ => self.network.connected().contains(peer),
+        // A program that only connects has no address.
+        let mut connected = self.network.connected();
+        connected.retain(|peer| !self.network.addresses_of(peer).is_empty());
+        let pings = self.all_pings();
+        let can_batch = |peer: &PeerId| {
+            let ended = || self.monitor.latest_for("ping", peer).map(|ping| Arc::new(Heard::of(ping.value)));
+            match pings.get(peer).cloned().or_else(ended).filter(|ping| !ping.text.is_empty()) {
+                Some(ping) => !ping.notes.unbatched && !ping.notes.raft,
+                None => connected.contains(peer),
+            }
         };
         let known = Vec::from_iter(self.rows.lock().known.keys().copied());
-        known.into_iter().filter(can_batch).chain(self.bridged()).any(|peer| self.is_voter(&peer))
+        let others = known.iter().chain(pings.keys()).chain(&connected).copied().filter(|peer| *peer != self.me);
+        others.filter(can_batch).chain(self.bridged()).any(|peer| self.is_voter(&peer))
     }
 
     /// The known peers of the reference, also its followers.

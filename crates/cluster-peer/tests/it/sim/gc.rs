@@ -185,7 +185,8 @@ fn sim_an_upload_from_an_earlier_build_stays_and_holds_up_a_drain_until_that_pee
     cluster.run(20);
     pass_for_earlier_build(&cluster, 1);
     store(&cluster, 0, file(0));
-    cluster.peers[0].cluster().expect("it runs").note_sent(&[root(0)]).expect("noted");
+    let pinned_first = cluster.pin_at(0, 1, cluster.id(2)).cid;
+    cluster.ask(0, |c| async move { c.note_sent(&[pinned_first, root(0)]) }).expect("noted");
     let progress = |order| cluster.ask(0, move |c| async move { c.drain(order).await }).expect("asked");
     progress(Some(DrainOrder::Drain));
     cluster.run(60);
@@ -200,6 +201,21 @@ fn sim_an_upload_from_an_earlier_build_stays_and_holds_up_a_drain_until_that_pee
     assert!(drains(&cluster));
     collect(&cluster);
     assert_eq!(has_first_file(&cluster, 0), Some(false));
+}
+
+#[test]
+fn an_upload_from_an_earlier_build_stays_from_its_first_ping_on() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    cluster.run(20);
+    let mut ping = cluster.peers[0].monitor().latest_for("ping", &cluster.id(0)).expect("a ping");
+    ping.peer = super::peer::name_of(9);
+    ping.value = r#"{"peer_name":"earlier"}"#.into();
+    cluster.peers[0].monitor().log_metric(ping);
+
+    cluster.peers[0].cluster().expect("it runs").note_sent(&[root(0)]).expect("noted");
+
+    cluster.run(60);
+    assert!(cluster.ask(0, |c| c.roots().try_concat()).expect("listed").contains(&root(0)));
 }
 
 #[test]
