@@ -8,7 +8,6 @@ mod bytes;
 mod caller;
 mod client;
 mod codec;
-mod details;
 mod error;
 mod method;
 mod remote;

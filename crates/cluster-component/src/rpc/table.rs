@@ -16,7 +16,7 @@ use super::client::Components;
 use super::error::RpcError;
 use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 use super::server::{self, Run, Served};
-use super::{details, sent, stored};
+use super::{sent, stored};
 use crate::PageStream;
 use crate::component::{
     self, ChooseOwners, JobReader, Leadership, PartsHold, Pins, Replacement, ShardedOrder, Started, Upload as UploadOf,
@@ -187,6 +187,12 @@ fn request_digests(consensus: &dyn component::Consensus, cids: &[CidOf]) -> Resu
     let state = consensus.state();
     let digest = |cid: &CidOf| Ok(component::Basis::of(*cid, &state.requests(cid)?).digest.to_vec().into());
     crate::tasks::blocking(|| cids.iter().map(digest).collect())
+}
+
+async fn statuses(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> Result<Vec<PinInfo>, RpcError> {
+    /// How many pins the daemon is asked about at the same time.
+    const AT_ONCE: usize = 16;
+    Ok(stream::iter(cids).map(|cid| async move { tracker.status(&cid).await }).buffered(AT_ONCE).collect().await)
 }
 
 fn verify(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> PageStream<CopyCheck, RpcError> {
@@ -506,7 +512,7 @@ rpc_table! {
         /// Retries all failed pins.
         Closed stream RecoverAll (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
         /// The status of several pins.
-        Trusted unary Statuses (Vec<CidOf>) -> Vec<PinInfo> = |c, cids| details::statuses(&c, cids);
+        Trusted unary Statuses (Vec<CidOf>) -> Vec<PinInfo> = |c, cids| statuses(&*c.tracker, cids);
         /// The number of queued pins.
         Closed unary PinQueueSize (()) -> u64 = |c, ()| value(crate::tasks::blocking(|| c.tracker.pin_queue_len()));
     }

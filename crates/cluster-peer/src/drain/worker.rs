@@ -30,7 +30,7 @@ const OVERTIME: Duration = Duration::from_secs(10);
 const LISTED_WITHIN: Duration = Duration::from_secs(60);
 
 const NOT_LISTED: &str = "its IPFS daemon does not list its pins, and can have some that the pinset lacks: see `ipfs pin ls` \
-                          there before you delete its data";
+                          there, and run `ipfs-cluster-ctl verify` for the others, before you delete its data";
 
 const UNRECORDED: &str = "its IPFS daemon has pins that are allocated to other peers, which must confirm their copies";
 

@@ -344,7 +344,7 @@ fn a_copy_without_a_row_is_not_given_up_for_a_damaged_one() {
 }
 
 #[test]
-fn content_is_not_lost_while_a_daemon_has_it_without_a_row() {
+fn a_pin_at_the_daemon_that_nobody_checks_is_no_copy() {
     let cluster = Cluster::of(2, &setup(1, 1));
     let cid = cluster.pin_at(0, 1, cluster.id(1)).cid;
     cluster.run(30);
@@ -358,7 +358,7 @@ fn content_is_not_lost_while_a_daemon_has_it_without_a_row() {
 
     former.world().pins.insert(cid, pinned);
 
-    assert_eq!(health(), Condition::Degraded);
+    assert_eq!(health(), Condition::Critical);
 }
 
 #[test]
