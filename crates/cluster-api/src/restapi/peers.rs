@@ -168,7 +168,12 @@ pub(super) async fn state_digest(api: &RestApi) -> Answer {
 }
 
 pub(super) async fn metrics(api: &RestApi, name: &str) -> Answer {
-    answer::object(api.rpc.call::<PeerMonitor::LatestMetrics>(Target::Local, name.to_owned()).await)
+    let mut metrics = api.rpc.call::<PeerMonitor::LatestMetrics>(Target::Local, name.to_owned()).await;
+    // That note is only for other peers. Without it, an ordinary ping is that of the reference.
+    for ping in metrics.iter_mut().flatten().filter(|metric| metric.name == "ping") {
+        ping.value = ping.value.replace(r#","unbatched":true"#, "");
+    }
+    answer::object(metrics)
 }
 
 pub(super) async fn metric_names(api: &RestApi) -> Answer {
