@@ -1,6 +1,6 @@
 //! What the main component does for the cluster as a whole. No tenant can call it. Errors are as [`ClusterError`] says.
 
-use super::BlockLease;
+use super::{BlockLease, Blocks};
 use crate::PageStream;
 use crate::errors::ClusterError;
 use async_trait::async_trait;
@@ -169,13 +169,9 @@ pub trait Copies: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Learns the first and the last block of a stream from another peer, before the daemon has confirmed it. The root of an add is
-    /// the last, and that of a CAR file usually the first. By default it does nothing.
-    ///
-    /// # Errors
-    /// When the store fails.
-    fn note_sent(&self, _roots: &[Cid]) -> Result<(), ClusterError> {
-        Ok(())
+    /// Passes on the blocks that another peer sends to the daemon. By default it does nothing else.
+    fn watch_sent(self: Arc<Self>, blocks: Blocks) -> Blocks {
+        blocks
     }
 
     /// Whether this peer has had its pinset since before this time. By default that is not known.

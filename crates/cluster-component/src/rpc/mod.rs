@@ -11,7 +11,6 @@ mod codec;
 mod error;
 mod method;
 mod remote;
-mod sent;
 mod server;
 mod stored;
 mod table;

@@ -16,7 +16,7 @@ use super::client::Components;
 use super::error::RpcError;
 use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 use super::server::{self, Run, Served};
-use super::{sent, stored};
+use super::stored;
 use crate::PageStream;
 use crate::component::{
     self, ChooseOwners, JobReader, Leadership, PartsHold, Pins, Replacement, ShardedOrder, Started, Upload as UploadOf,
@@ -529,7 +529,7 @@ rpc_table! {
         /// Stores blocks.
         Trusted upload BlockStream (Block) -> () = |c, blocks| async move {
             let _receiving = c.members.receiving();
-            c.connector.block_put(sent::noting_ends(Arc::clone(&c.copies), blocks)).await
+            c.connector.block_put(Arc::clone(&c.copies).watch_sent(blocks.err_into().boxed())).await
         };
         /// Fails unless the blocks that an add has stored are all that a pin needs. The reference does not have it.
         Trusted unary CheckStored (PinOf) -> () = |c, pin| c.connector.check_stored(&pin);

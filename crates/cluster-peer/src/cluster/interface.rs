@@ -7,7 +7,7 @@ use crate::census::{Question, all_of};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::{
-    BlockLease, ChooseOwners, Copies, GcRoots, Leadership, Members, PartsHold, Pins, Replacement, Reports,
+    BlockLease, Blocks, ChooseOwners, Copies, GcRoots, Leadership, Members, PartsHold, Pins, Replacement, Reports,
     ShardedOrder, Upload, check_traits,
 };
 use cluster_component::errors::ClusterError;
@@ -330,8 +330,8 @@ impl Copies for MainCluster {
         Ok(())
     }
 
-    fn note_sent(&self, roots: &[Cid]) -> Result<(), ClusterError> {
-        self.keep_sent(roots)
+    fn watch_sent(self: Arc<Self>, blocks: Blocks) -> Blocks {
+        super::sent::noting_roots(blocks, move |roots| self.keep_sent(roots))
     }
 
     async fn has_kept_pinset(&self, before: Timestamp) -> Result<bool, ClusterError> {

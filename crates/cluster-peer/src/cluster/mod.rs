@@ -47,6 +47,7 @@ mod requests;
 mod restore;
 mod scattered;
 mod search;
+mod sent;
 mod settings;
 mod sharded;
 mod sizes;

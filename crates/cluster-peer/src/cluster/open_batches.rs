@@ -34,7 +34,7 @@ impl MainCluster {
         Ok(blocking(|| self.parts.store.write(batch).and_then(|()| self.parts.store.sync()))?)
     }
 
-    /// The ends of the streams whose pins can still come. The rows of the others are removed. That takes more than
+    /// The roots of the streams whose pins can still come. The rows of the others are removed. That takes more than
     /// time: the sender can be cut off.
     pub(super) async fn sent_roots(&self) -> Result<Vec<Cid>, ClusterError> {
         let now = self.parts.clock.now().wall;
@@ -56,7 +56,7 @@ impl MainCluster {
         Ok(rows.into_iter().map(|(_, root)| root).collect())
     }
 
-    /// Why this peer cannot leave: it has a block below such an end that no staying member shows, and no pin has come for that end.
+    /// Why this peer cannot leave: it has a block below such a root that no staying member shows, and no pin has come for that root.
     pub(super) async fn sent_only_here(&self) -> Result<Option<Waiting>, ClusterError> {
         let mut roots = self.sent_roots().await?;
         blocking(|| roots.retain(|root| !matches!(self.state.get(root), Ok(Some(pin)) if pin.max_depth != 0)));

@@ -179,6 +179,11 @@ fn pass_for_earlier_build(cluster: &Cluster, number: usize) {
     cluster.peers[0].monitor().log_metric(ping);
 }
 
+fn note_as_sent(cluster: &Cluster, blocks: &[Block]) {
+    let sent = Vec::from_iter(blocks.iter().map(|block| Ok(Block::claimed(block.cid, block.data.clone()))));
+    cluster.ask(0, |c| c.watch_sent(stream::iter(sent).boxed()).try_collect::<Vec<_>>()).expect("noted");
+}
+
 #[test]
 fn sim_an_upload_from_an_earlier_build_stays_and_holds_up_a_drain_until_that_peer_answers() {
     let cluster = Cluster::of(3, &Setup { embeds: true, ..setup(1, 1) });
@@ -186,7 +191,10 @@ fn sim_an_upload_from_an_earlier_build_stays_and_holds_up_a_drain_until_that_pee
     pass_for_earlier_build(&cluster, 1);
     store(&cluster, 0, file(0));
     let pinned_first = cluster.pin_at(0, 1, cluster.id(2)).cid;
-    cluster.ask(0, |c| async move { c.note_sent(&[pinned_first, root(0)]) }).expect("noted");
+    note_as_sent(&cluster, &[Block::verified(pinned_first, Default::default())]);
+    let mut with_root_inside = file(0);
+    with_root_inside.rotate_right(2);
+    note_as_sent(&cluster, &with_root_inside);
     let progress = |order| cluster.ask(0, move |c| async move { c.drain(order).await }).expect("asked");
     progress(Some(DrainOrder::Drain));
     cluster.run(60);
@@ -212,7 +220,7 @@ fn an_upload_from_an_earlier_build_stays_from_its_first_ping_on() {
     ping.value = r#"{"peer_name":"earlier"}"#.into();
     cluster.peers[0].monitor().log_metric(ping);
 
-    cluster.peers[0].cluster().expect("it runs").note_sent(&[root(0)]).expect("noted");
+    note_as_sent(&cluster, &file(0));
 
     cluster.run(60);
     assert!(cluster.ask(0, |c| c.roots().try_concat()).expect("listed").contains(&root(0)));
