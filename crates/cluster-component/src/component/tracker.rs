@@ -34,6 +34,15 @@ pub trait PinTracker: Component {
         Ok(())
     }
 
+    /// Releases all that the daemon has pinned although it is allocated to others. Returns whether there is any. By default
+    /// there is none.
+    ///
+    /// # Errors
+    /// When the daemon or the store fails.
+    async fn release_remote(&self) -> Result<bool, TrackerError> {
+        Ok(false)
+    }
+
     /// The status of one pin. The daemon is asked; if that fails, the answer says so.
     async fn status(&self, cid: &Cid) -> PinInfo;
 

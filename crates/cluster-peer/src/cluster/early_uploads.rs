@@ -4,7 +4,8 @@
 //! If another peer has made the pin, a pin here can also be an earlier one, whose removal is still on its way. So garbage
 //! collection keeps such an upload for as long as it has its row.
 //!
-//! An imported root that a user unpins gets such a row too: it needs the same proof that no member has a pin for it.
+//! An imported root that a user unpins gets such a row too: it needs the same proof that no member has a pin for it. So does
+//! what a peer finds of the pins of others after the loss of its datastore.
 //!
 //! ```text
 //! peer   "upload/" sort key  → when it was uploaded last, in Unix nanoseconds │ 1, if its pin can be on its way
@@ -20,6 +21,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::pinset::replaced::Replacements;
 use cluster_core::tracker::ended::{self, Mark};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinOptions, PinType, TrackerStatus};
@@ -114,6 +116,21 @@ impl MainCluster {
             }
         }
         Err(ClusterError::NotPinned)
+    }
+
+    /// For a peer that has lost its datastore: all that it stores of the pins of others can be a copy that it has kept for
+    /// them. An embedded node has lost its own pins too, so only these rows protect that.
+    pub(super) async fn keep_forgotten_copies(&self) -> Result<(), ClusterError> {
+        let mut pages = Arc::clone(&self.state).list();
+        while let Some(page) = pages.try_next().await? {
+            let stored = self.stored_without_pin(&page, &Replacements::default()).await;
+            let roots = Vec::from_iter(stored.into_iter().filter(|(root, cid)| root == cid).map(|(root, _)| root));
+            if !roots.is_empty() {
+                blocking(|| release_roots(&*self.parts.store, &roots))?;
+                self.parts.tracker.release(roots).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Remembers an upload durably. Even a pin that this peer has can be removed while it is down.

@@ -452,9 +452,13 @@ impl GcRoots for MainCluster {
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
-        Ok(self.has_lost_updates_again()?
+        let is_back = self.has_lost_updates_again()?
             && self.is_pinset_back(time).await?
             && self.has_changes_of_all().await?
-            && !self.can_have_any_orphans().await?)
+            && !self.can_have_any_orphans().await?;
+        if is_back {
+            self.keep_forgotten_copies().await?;
+        }
+        Ok(is_back)
     }
 }

@@ -172,7 +172,7 @@ impl Drainer<'_> {
             let mut kept = self.host.kept_only_here().await?;
             // Only now is the pinset known to be here. A daemon that is down must not hold up the drain.
             if !*has_taken_over
-                && let Some(Ok(is_any)) = in_time(&*self.parts.clock, LISTED_WITHIN, self.take_over_unrecorded()).await
+                && let Some(Ok(is_any)) = in_time(&*self.parts.clock, LISTED_WITHIN, tracker.release_remote()).await
             {
                 *has_taken_over = true;
                 kept.extend(is_any.then(|| Waiting::without_pins(UNRECORDED.into())));

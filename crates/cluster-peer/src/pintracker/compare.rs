@@ -28,7 +28,7 @@ static LARGE_LIST_TURN: Semaphore = Semaphore::const_new(1);
 /// The multihash code of a CID that contains its data.
 const INLINED: u64 = 0;
 
-const ROOTS: [IpfsPinStatus; 2] = [IpfsPinStatus::Recursive, IpfsPinStatus::Direct];
+pub(super) const ROOTS: [IpfsPinStatus; 2] = [IpfsPinStatus::Recursive, IpfsPinStatus::Direct];
 
 impl TrackerShell {
     /// As [`try_compare_with_pinset`](Self::try_compare_with_pinset). Returns whether it could compare all pins.

@@ -16,7 +16,8 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(12 * 60);
 
 impl TrackerShell {
     pub(super) fn start_comparisons(self: &Arc<Self>, tasks: &TaskScope) {
-        let worker = ComparisonWorker { tracker: Arc::clone(self), has_begun: false, knows_daemon: false };
+        let knows_kept = self.memory == Memory::Kept;
+        let worker = ComparisonWorker { tracker: Arc::clone(self), has_begun: false, knows_daemon: false, knows_kept };
         tasks.spawn_worker("tracker-compare", &self.parts.clock, Backoff::fixed(MISSED_MAX), Box::new(worker));
     }
 }
@@ -27,6 +28,8 @@ struct ComparisonWorker {
     /// Whether the daemon has listed its pins. From then on it does that only when somebody calls `recover_all`, as the
     /// main component does regularly. After a start the daemon may not answer yet.
     knows_daemon: bool,
+    /// Whether the index has the copies that this peer keeps for others.
+    knows_kept: bool,
 }
 
 impl ComparisonWorker {
@@ -59,6 +62,7 @@ impl Worker for ComparisonWorker {
         let tracker = &self.tracker;
         tracker.try_compare_with_pinset().await?;
         self.knows_daemon = self.knows_daemon || tracker.compare_with_daemon().await;
+        self.knows_kept = self.knows_kept || self.knows_daemon && tracker.release_remote().await.is_ok();
         if tracker.driven().rows.is_queue_empty() != Ok(true) {
             tracker.driven().machine.rescan();
         }

@@ -15,6 +15,7 @@ mod confirmations;
 mod failed;
 mod flow;
 mod following;
+mod forgotten;
 mod leaving;
 mod listing;
 pub mod maptracker;

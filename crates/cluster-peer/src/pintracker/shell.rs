@@ -15,6 +15,7 @@ use super::progress::Progresses;
 use super::rows::Rows;
 use super::share::OwnShare;
 use crate::census::AskPeer;
+use crate::former;
 use crate::integrity::{Integrity, NOTICED};
 use async_trait::async_trait;
 use cluster_component::PageStream;
@@ -122,6 +123,8 @@ pub(super) struct TrackerShell {
     /// The two tasks that lock `driven` most of the time wait for this first, which needs no thread.
     pub(super) turn: tokio::sync::Mutex<()>,
     pub(super) memory: Memory,
+    /// Whether the daemon can have copies from before a cleanup or an import.
+    pub(super) has_former: bool,
     pub(super) confirmations: Confirmations,
     /// Decides which pins this peer takes if its disk space is limited. `None` means all of them.
     pub(super) share: Option<OwnShare>,
@@ -163,6 +166,7 @@ impl TrackerShell {
         let share = parts.limited.map(|reach| OwnShare::new(parts.me, reach));
         Self {
             progress: Arc::new(Progresses::new(Arc::clone(&parts.clock))),
+            has_former: former::since(&*integrity.durable) != Ok(None),
             parts,
             integrity,
             doubts_daemon: Notify::new(),
@@ -244,7 +248,8 @@ impl TrackerShell {
         for event in events {
             let mut recorded = Vec::new();
             // The other events still count: work that has ended must not stay in flight because of an earlier error.
-            let step = machine.step(now, self.parts.entropy.next_u64(), event, rows, &mut recorded);
+            let jitter = self.parts.entropy.next_u64();
+            let step = self.recall(event, rows).and_then(|event| machine.step(now, jitter, event, rows, &mut recorded));
             stepped = stepped.and(step);
             for effect in recorded {
                 match effect {
@@ -600,6 +605,10 @@ impl PinTracker for TrackerComponent {
 
     async fn release(&self, cids: Vec<Cid>) -> Result<(), TrackerError> {
         self.0.release(cids)
+    }
+
+    async fn release_remote(&self) -> Result<bool, TrackerError> {
+        self.0.release_remote().await
     }
 
     async fn status(&self, cid: &Cid) -> PinInfo {

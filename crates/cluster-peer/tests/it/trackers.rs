@@ -1,6 +1,7 @@
 //! Runs the contract suite on both trackers, and tests what each of them remembers after a restart.
 
 mod faults;
+mod forgotten;
 mod integrity;
 mod searches;
 

@@ -7,7 +7,7 @@ use super::raft::founded_by;
 use super::replacements::moving;
 use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::Block;
+use cluster_component::ports::{Block, Clock as _};
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{
@@ -514,6 +514,33 @@ fn sim_a_lost_pinset_is_not_back_while_one_of_its_pins_lacks_its_root() {
     store(&cluster, 0, file(0));
 
     assert_eq!(is_back(), Ok(true));
+}
+
+#[test]
+fn sim_what_a_peer_finds_after_the_loss_of_its_datastore_stays_until_the_holder_has_read_its_own() {
+    for is_lost in [false, true] {
+        let cluster = Cluster::of(2, &Setup { embeds: true, ..setup(1, 1) });
+        store(&cluster, 1, file(0));
+        let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) };
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+        store(&cluster, 0, file(0));
+        cluster.run(7_200);
+        let segment = cluster.peers[1].node.as_ref().expect("a node").segments().pop().expect("a segment");
+        let mut bytes = std::fs::read(&segment).expect("read");
+        let in_leaf = bytes.len() / 3;
+        bytes[in_leaf] ^= 1;
+        std::fs::write(&segment, bytes).expect("written");
+
+        if is_lost {
+            let lost_at = cluster.peers[0].clock.now().wall;
+            assert_eq!(cluster.ask(0, move |c| async move { c.has_pinset_from(lost_at).await }), Ok(true));
+        }
+        collect(&cluster);
+        cluster.run(1_800);
+        collect(&cluster);
+
+        assert_eq!([0, 1].map(|at| has_first_file(&cluster, at)), [Some(false), Some(is_lost)]);
+    }
 }
 
 #[test]
