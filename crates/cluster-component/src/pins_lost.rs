@@ -42,6 +42,12 @@ pub fn note(folder: &Path) -> io::Result<()> {
     std::fs::File::open(folder)?.sync_all()
 }
 
+/// Whether a folder has the note of a loss.
+#[must_use]
+pub fn is_in(folder: &Path) -> bool {
+    folder.join(PINS_LOST).exists()
+}
+
 /// Removes the note of a loss in this folder, if there is one, once the pinset is back.
 ///
 /// # Errors

@@ -45,8 +45,12 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
             .map_err(|error| StoreError::Io(format!("cannot note that the datastore is lost: {error}")))?;
     }
     mounts::check_datastore(folder, &configuration.datastore.folder)?;
+    let is_first = !has_run(configuration, folder);
     let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
     mounts::note_datastore(folder, &configuration.datastore.folder);
+    if is_first {
+        cluster_peer::cluster::note_no_uploads(&store)?;
+    }
     if !store.emptied().is_empty() {
         store.emptied().iter().try_for_each(|table| begin_rebuild(&store, *table))?;
         store.confirm_emptied()?;
@@ -54,6 +58,16 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
     let store = Arc::new(store);
     Generation::of(configuration, folder, Arc::clone(&store) as _).as_ref().map_or(Ok(()), Generation::check)?;
     Ok(store)
+}
+
+/// Whether a peer has used this folder before, with any program.
+fn has_run(configuration: &Configuration, folder: &Folder) -> bool {
+    let store = folder.path().join(&configuration.datastore.folder);
+    mounts::has_files(&store)
+        || mounts::is_gone(folder, &store)
+        || left_by_the_reference(configuration, folder).is_some()
+        || folder.embedded().exists()
+        || cluster_component::pins_lost::is_in(folder.path())
 }
 
 /// Removes what depends on a table that has lost its rows, so that its component builds all of it again.
@@ -108,6 +122,18 @@ impl ComponentConfig for FjallConfig {
 mod tests {
     use super::*;
     use crate::config::RaftConfig;
+
+    #[test]
+    fn a_folder_counts_as_used_after_a_run_of_any_program_also_without_its_datastore() {
+        let used = |traces: &[&str]| {
+            let temp = tempfile::tempdir().expect("temp folder");
+            traces.iter().for_each(|trace| std::fs::create_dir_all(temp.path().join(trace)).expect("created"));
+            has_run(&Configuration::new(), &Folder::new(temp.path()))
+        };
+
+        assert!(!used(&["fjall/lost+found", "peerstore"]));
+        assert!(["fjall/journal", "datastore.path", "pebble", "embedded", "pins-lost"].iter().all(|it| used(&[it])));
+    }
 
     /// A raft peer that is migrated without its pinset starts with an empty one, so the log must warn about it.
     #[test]

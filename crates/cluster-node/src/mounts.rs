@@ -52,12 +52,15 @@ pub(crate) fn note_datastore(folder: &Folder, store: &str) {
 
 /// Whether the peer has had a datastore, wherever that was, and there is none at this path.
 pub(crate) fn is_gone(folder: &Folder, store: &Path) -> bool {
-    let has_files = match fs::read_dir(store) {
+    !has_files(store) && folder.path().join(NOTE).exists()
+}
+
+pub(crate) fn has_files(store: &Path) -> bool {
+    match fs::read_dir(store) {
         // A new file system has this folder.
         Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
         Err(error) => error.kind() != std::io::ErrorKind::NotFound,
-    };
-    !has_files && folder.path().join(NOTE).exists()
+    }
 }
 
 fn is_noted(folder: &Folder, store: &str) -> bool {

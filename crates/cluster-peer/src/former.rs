@@ -10,6 +10,7 @@
 //!        "former-pin/" sort key  → empty: a pin, or a version that one replaces. Its stored blocks stay
 //! ```
 
+use crate::cluster::{SENT_KEYS, UPLOAD_KEYS};
 use crate::placement::stored_members;
 use crate::{first_pinset, known_damage};
 use cluster_component::PAGE_MAX;
@@ -122,12 +123,12 @@ pub fn remember(
     SINCE.set(store, Some(&now().max(after_pins.unwrap_or_default())))
 }
 
-/// Removes the rows of the table `peer`, except those about what the daemon has held.
+/// Removes the rows of the table `peer`, except those about what the daemon has held or received.
 ///
 /// # Errors
 /// When the store fails.
 pub fn remove_other_rows(store: &dyn Datastore) -> Result<(), StoreError> {
-    let mut kept = [KEYS, ended::KEYS, known_damage::MARK_KEYS, known_damage::UNTRACED_KEYS];
+    let mut kept = [KEYS, SENT_KEYS, UPLOAD_KEYS, ended::KEYS, known_damage::MARK_KEYS, known_damage::UNTRACED_KEYS];
     kept.sort_unstable();
     let mut from = Bound::Unbounded;
     for [first, end] in kept {

@@ -34,7 +34,7 @@ pub trait PinTracker: Component {
         Ok(())
     }
 
-    /// Releases all that the daemon has pinned although it is allocated to others. Returns whether there is any. By default
+    /// Releases all that the daemon has pinned although it is allocated to others, or sharded. Returns whether there is any. By default
     /// there is none.
     ///
     /// # Errors

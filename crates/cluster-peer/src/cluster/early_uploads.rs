@@ -21,10 +21,9 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_core::pinset::replaced::Replacements;
 use cluster_core::tracker::ended::{self, Mark};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinOptions, PinType, TrackerStatus};
+use cluster_types::{Cid, IpfsPinStatus, Pin, PinMode, PinOptions, PinType, Timestamp, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -32,6 +31,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PREFIX: &[u8] = b"upload/";
+
+/// The rows from the first key to before the second outlive a cleanup.
+pub(crate) const UPLOAD_KEYS: [&[u8]; 2] = [PREFIX, b"upload0"];
 
 /// By then the daemon has ended its work on an upload, and the tracker has recorded a pin that this peer has.
 const TRACKED_WITHIN: Duration = Duration::from_secs(600);
@@ -118,16 +120,20 @@ impl MainCluster {
         Err(ClusterError::NotPinned)
     }
 
-    /// For a peer that has lost its datastore: all that it stores of the pins of others can be a copy that it has kept for
-    /// them. An embedded node has lost its own pins too, so only these rows protect that.
+    /// For a peer that has lost its datastore: all that it stores of pins that it need not hold can be a copy that it has kept for
+    /// others, also the whole form of sharded content. An embedded node has lost its own pins too, so only these rows protect that.
     pub(super) async fn keep_forgotten_copies(&self) -> Result<(), ClusterError> {
+        let (store, me) = (&*self.parts.store, self.parts.rpc.me());
+        let row = Upload { at: self.parts.clock.now().wall.unix_nanos(), is_awaited: true }.row();
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.try_next().await? {
-            let stored = self.stored_without_pin(&page, &Replacements::default()).await;
-            let roots = Vec::from_iter(stored.into_iter().filter(|(root, cid)| root == cid).map(|(root, _)| root));
+            let of_others = page.iter().filter(|pin| pin.is_remote_to(&me) || pin.kind == PinType::Meta);
+            let roots = self.stored_among(of_others.map(|pin| (pin.cid, pin.cid)).collect()).await;
             if !roots.is_empty() {
-                blocking(|| release_roots(&*self.parts.store, &roots))?;
-                self.parts.tracker.release(roots).await?;
+                let mut batch = Batch::new();
+                roots.iter().for_each(|(root, _)| batch.put(Table::Peer, key(root), row.clone()));
+                blocking(|| store.write(batch).and_then(|()| store.sync()))?;
+                self.parts.tracker.release(roots.into_iter().map(|(root, _)| root).collect()).await?;
             }
         }
         Ok(())
@@ -172,7 +178,7 @@ impl MainCluster {
     }
 
     fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
-        Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
+        Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me()) && pin.kind != PinType::Meta))
     }
 
     /// Hands the uploads to the tracker, which unpins those that this peer need not hold.
@@ -215,9 +221,12 @@ impl MainCluster {
         let now = self.parts.clock.now().wall.unix_nanos();
         let (mut held, mut absent) = (Vec::new(), Vec::new());
         blocking(|| {
+            let store = &*self.parts.store;
+            let cleaned_at = former::since(store)?.map(Timestamp::unix_nanos);
             for (cid, upload) in rows {
                 // Its pin can have gone with an earlier pinset. Then it stays like the rest of that content.
-                if *upload != RELEASED && !self.state.contains(cid)? && former::has(&*self.parts.store, cid)? {
+                let is_former = cleaned_at.is_some_and(|at| upload.at < at) || former::has(store, cid)?;
+                if *upload != RELEASED && is_former && !self.state.contains(cid)? {
                     continue;
                 }
                 if !self.is_allocated_here(cid)? {
@@ -248,8 +257,14 @@ impl MainCluster {
     /// again because these are damaged.
     async fn without_confirmation(&self, cids: &[Cid]) -> Result<BTreeSet<Cid>, ClusterError> {
         let pins = blocking(|| cids.iter().map(|cid| self.state.get(cid)).collect::<Result<Vec<_>, _>>())?;
-        let pins = Vec::from_iter(pins.into_iter().flatten().filter(|pin| pin.kind != PinType::Meta));
-        Ok(Tally::unconfirmed(&pins, |question, asked| self.census.take(question, asked)).await)
+        let (sharded, whole): (Vec<Pin>, _) = pins.into_iter().flatten().partition(|pin| pin.kind == PinType::Meta);
+        let take = |question, asked| self.census.take(question, asked);
+        let mut unconfirmed = Tally::unconfirmed(&whole, take).await;
+        for root in sharded {
+            let cid = root.cid;
+            unconfirmed.extend((!Box::pin(self.sharding.forms().has_copies(root, take)).await?).then_some(cid));
+        }
+        Ok(unconfirmed)
     }
 
     pub(super) fn start_settling_uploads(self: &Arc<Self>, tasks: &TaskScope) {
@@ -267,6 +282,8 @@ impl Worker for Settling {
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
+        // Both forget what cannot come any more.
+        self.0.can_have_unknown_uploads().await?;
         self.0.sent_roots().await?;
         self.0.settle_early_uploads().await.map(|()| Step::Done)
     }

@@ -1,6 +1,7 @@
 //! What a garbage collection must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
+use super::open_batches::UNKNOWN_UPLOADS;
 use crate::census::links::Doubt;
 use crate::census::stores::describe_unsure;
 use crate::census::{Asked, Question};
@@ -38,6 +39,9 @@ impl MainCluster {
     pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_for_only_pinset().await?;
+            if self.can_have_unknown_uploads().await? {
+                return Err(ClusterError::NotReady(UNKNOWN_UPLOADS));
+            }
             let begun = self.parts.clock.now().mono;
             // First, because the other lists must have the changes that these bring.
             let is_behind = self.can_lack_changes().await;
@@ -214,6 +218,11 @@ impl MainCluster {
             let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
             roots.extend(unpinned.map(|root| (root, pin.cid)));
         }
+        self.stored_among(roots).await
+    }
+
+    /// Those of these pairs whose first CID the daemon can have.
+    pub(super) async fn stored_among(&self, roots: Vec<(Cid, Cid)>) -> Vec<(Cid, Cid)> {
         let connector = &self.parts.connector;
         let if_stored =
             |(root, cid)| async move { connector.has_block(&root).await.unwrap_or(true).then_some((root, cid)) };

@@ -63,8 +63,11 @@ mod upkeep;
 mod verify;
 
 pub use config::ClusterConfig;
+pub(crate) use early_uploads::UPLOAD_KEYS;
 pub use early_uploads::{is_upload, keep_root, release_roots};
 pub use follow::names_for_export;
+pub(crate) use open_batches::SENT_KEYS;
+pub use open_batches::note_no_uploads;
 pub(crate) use standing::UNTRUSTED;
 
 use crate::census::Census;
@@ -214,6 +217,8 @@ pub struct MainCluster {
     tasks: OnceLock<TaskScope>,
     /// Until when metrics of other peers can be on their way, by the steady clock.
     unheard_until: Mutex<Duration>,
+    /// By the steady clock.
+    created_at: Duration,
 }
 
 impl fmt::Debug for MainCluster {
@@ -238,6 +243,7 @@ impl MainCluster {
         let sharding = Arc::new(Sharding::new(&parts, Arc::clone(&roster)));
         let ledger = parts.sizes.ledger();
         Self {
+            created_at: parts.clock.now().mono,
             census: parts.census(),
             pin_log: PinLog::new(&config, &parts),
             health: Health::new(

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! peer   "sent/" time in Unix nanoseconds │ sort key  → empty
+//!        "sent-complete"  → true: these rows have all such uploads. Another program, or a lost datastore, has left none
 //! ```
 
 use super::MainCluster;
@@ -11,7 +12,7 @@ use crate::placement::BATCHED_WITHIN;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
-use cluster_types::store::{Batch, DatastoreReadExt, Table};
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use cluster_types::trash::Removed;
 use cluster_types::{Cid, PeerId, Pin, PinOptions, Timestamp, Waiting};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -21,7 +22,39 @@ use std::sync::Arc;
 
 const PREFIX: &[u8] = b"sent/";
 
+const IS_COMPLETE: StoredValue<bool> = StoredValue::new(Table::Peer, b"sent-complete");
+
+/// The rows from the first key to before the second outlive a cleanup.
+pub(crate) const SENT_KEYS: [&[u8]; 2] = [b"sent", b"senu"];
+
+/// Why a peer neither collects garbage nor ends a drain.
+pub(super) const UNKNOWN_UPLOADS: &str = "this peer was just migrated or upgraded, or has lost its datastore, and a Go peer or an \
+                                          earlier build can have the pin of an upload to it in an open batch: wait until it has run \
+                                          for five minutes, and start the members that are down";
+
+/// Call this for a peer that has never run, and so has received no upload.
+///
+/// # Errors
+/// When the store fails.
+pub fn note_no_uploads(store: &dyn Datastore) -> Result<(), StoreError> {
+    IS_COMPLETE.set(store, Some(&true))
+}
+
 impl MainCluster {
+    /// Whether the daemon can have an upload without a row whose pin can still come.
+    pub(super) async fn can_have_unknown_uploads(&self) -> Result<bool, ClusterError> {
+        let store = &*self.parts.store;
+        if blocking(|| IS_COMPLETE.get(store))?.is_some() {
+            return Ok(false);
+        }
+        let has_waited = self.parts.clock.now().mono >= self.created_at + BATCHED_WITHIN;
+        let can_come = self.roster.can_have_open_batches() && !(has_waited && self.has_acknowledged_changes().await);
+        if has_waited && !can_come {
+            let _a_collection_must_work_on_a_full_disk = blocking(|| note_no_uploads(store));
+        }
+        Ok(can_come)
+    }
+
     /// The sender of a stream is not known, so all count while any peer needs the bridge, or can have an open batch.
     pub(super) fn keep_sent(&self, roots: &[Cid]) -> Result<(), ClusterError> {
         let is_bridged = self.parts.consensus.history().is_some_and(|history| !history.waits_for.is_empty());
@@ -58,6 +91,9 @@ impl MainCluster {
 
     /// Why this peer cannot leave: it has a block below such a root that no staying member shows, and no pin has come for that root.
     pub(super) async fn sent_only_here(&self) -> Result<Option<Waiting>, ClusterError> {
+        if self.can_have_unknown_uploads().await? {
+            return Ok(Some(Waiting::without_pins(UNKNOWN_UPLOADS.into())));
+        }
         let mut roots = self.sent_roots().await?;
         blocking(|| roots.retain(|root| !matches!(self.state.get(root), Ok(Some(pin)) if pin.max_depth != 0)));
         if roots.is_empty() {

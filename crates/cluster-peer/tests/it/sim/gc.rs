@@ -9,11 +9,15 @@ use cluster_component::component::{Copies as _, GcRoots as _, IpfsConnector, Mem
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Block, Clock as _};
 use cluster_component::rpc::{IPFSConnector, Target};
+use cluster_peer::former;
 use cluster_testkit::disk::DiskFault;
+use cluster_types::store::{DatastoreExt, Table};
 use cluster_types::{
     Cid, Condition, DrainOrder, DrainProgress, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp,
 };
 use futures::{StreamExt, TryStreamExt, stream};
+use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
 fn root(number: u8) -> Cid {
@@ -209,6 +213,36 @@ fn sim_an_upload_from_an_earlier_build_stays_and_holds_up_a_drain_until_that_pee
     assert!(drains(&cluster));
     collect(&cluster);
     assert_eq!(has_first_file(&cluster, 0), Some(false));
+}
+
+#[test]
+fn a_peer_without_records_of_its_uploads_gives_up_nothing_until_the_open_batches_are_over() {
+    for (has_records, is_earlier) in [(true, true), (false, false), (false, true)] {
+        let mut cluster = Cluster::of(2, &setup(1, 1));
+        cluster.run(20);
+        cluster.change(0, Peer::stop);
+        let store = Arc::clone(&cluster.peers[0].store);
+        match has_records {
+            true => former::remove_other_rows(&*store),
+            false => store.remove_range(Table::Peer, Bound::Unbounded, Bound::Unbounded),
+        }
+        .expect("removed");
+        cluster.change(0, Peer::start);
+        cluster.run(20);
+        if is_earlier {
+            pass_for_earlier_build(&cluster, 1);
+        }
+        let gives_up = || {
+            cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+            cluster.run(15);
+            let progress = cluster.ask(0, |c| async move { c.drain(None).await }).expect("asked");
+            [cluster.ask(0, |c| c.roots().try_concat()).is_ok(), progress.state == DrainState::Drained]
+        };
+
+        assert_eq!(gives_up(), [has_records || !is_earlier; 2]);
+        cluster.run(260);
+        assert_eq!(gives_up(), [true; 2]);
+    }
 }
 
 #[test]
@@ -752,6 +786,17 @@ fn sim_a_drain_waits_until_an_upload_has_healed_such_a_copy() {
 
         assert_eq!((drains(&cluster), has_first_file(&cluster, 1)), (true, Some(true)));
     }
+}
+
+#[test]
+fn sim_an_upload_that_can_heal_a_copy_outlives_a_cleanup() {
+    let mut cluster = uploaded_over_damage(|_| {});
+    cluster.change(0, Peer::stop);
+    former::remove_other_rows(&*cluster.peers[0].store).expect("removed");
+    cluster.change(0, Peer::start);
+    cluster.run(20);
+
+    assert_eq!((drains(&cluster), has_first_file(&cluster, 1)), (true, Some(true)));
 }
 
 /// Orders the first peer to drain, and returns as soon as it says that it is drained.

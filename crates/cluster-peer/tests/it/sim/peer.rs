@@ -210,6 +210,7 @@ impl Peer {
         let clock = ground.scheduler.clock(0);
         daemon.set_pace(Arc::clone(&clock) as Arc<dyn Clock>, Duration::from_millis(20 + ground.chance.below(400)));
         let store = Arc::new(MemoryStore::new());
+        cluster_peer::cluster::note_no_uploads(&*store).and_then(|()| store.sync()).expect("the disk works");
         Self {
             id: name_of(number),
             daemon,

@@ -3,7 +3,7 @@
 use super::cluster::Cluster;
 use super::peer::{Peer, setup};
 use super::uploads::{SHARD_SIZES, Uploads, root};
-use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _, ShardedOrder};
+use cluster_component::component::{Copies as _, GcRoots as _, Members as _, Pins as _, Reports as _, ShardedOrder};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock as _;
 use cluster_core::pinset::complete::{self, Complete};
@@ -357,6 +357,28 @@ fn a_whole_copy_from_before_an_import_holds_up_a_drain_while_the_shards_have_no_
 
     let waiting = cluster.ask(0, |c| async move { c.drain(None).await }).expect("asked").waiting;
     assert!(waiting.iter().any(|why| why.example == whole.cid && why.reason.contains("state import")), "{waiting:?}");
+}
+
+#[test]
+fn a_whole_copy_that_is_found_after_the_loss_of_the_datastore_stays_until_the_shards_are_confirmed() {
+    let world = Sharded::with(&[1]);
+    let daemons = || world.cluster.peers.iter().map(|peer| peer.daemon.world());
+    let unchecked = world.parts(1)[0];
+    daemons().for_each(|mut it| drop(it.uncheckable.insert(unchecked, ConnectorError::Forbidden("403".into()))));
+    world.cluster.run(7_200);
+    let stored = daemons().find_map(|daemon| daemon.blocks.get(&root(1)).cloned()).expect("a shard has the root");
+    world.cluster.peers[0].daemon.world().blocks.insert(root(1), stored);
+    let is_kept = || world.cluster.ask(0, |c| c.roots().try_concat()).expect("listed").contains(&root(1));
+    assert!(!is_kept());
+
+    let lost_at = world.cluster.peers[0].clock.now().wall;
+    assert_eq!(world.cluster.ask(0, move |c| async move { c.has_pinset_from(lost_at).await }), Ok(true));
+    world.cluster.run(900);
+    assert!(is_kept());
+
+    daemons().for_each(|mut daemon| daemon.uncheckable.clear());
+    world.cluster.run(900);
+    assert!(!is_kept());
 }
 
 #[test]
