@@ -424,7 +424,7 @@ impl IpfsConnector for Embedded {
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {
-        Ok(RepoStat { repo_size: self.node.store.bytes(), storage_max: self.node.store.bytes_max()? })
+        self.node.space().await
     }
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {

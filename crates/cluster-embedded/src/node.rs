@@ -16,8 +16,8 @@ use cluster_component::config::Live;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::Spawn;
-use cluster_types::GoDuration;
 use cluster_types::store::{Batch, Datastore, Table};
+use cluster_types::{GoDuration, RepoStat};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -90,6 +90,15 @@ impl Node {
     /// The same node for readers who get only what the cluster holds.
     pub(crate) fn of_cluster(&self) -> Self {
         Self { sources: self.sources.of_cluster(), ..self.for_clients() }
+    }
+
+    /// The bytes that are stored, and their limit. While the disk hangs, each question would hold one more thread.
+    pub(crate) async fn space(self: &Arc<Self>) -> Result<RepoStat, ConnectorError> {
+        if self.store.is_stuck() {
+            return Err(ConnectorError::Unavailable("a call to the disk of its folder hangs".into()));
+        }
+        let stat = |node: &Self| node.store.bytes_max().map(|most| (node.store.bytes(), most));
+        self.blocking(stat).await.map(|(repo_size, storage_max)| RepoStat { repo_size, storage_max })
     }
 
     /// Starts work that blocks on the disk outside of the async threads, and returns a future of its result.

@@ -10,6 +10,7 @@ use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
+use cluster_types::RepoStat;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,9 +75,9 @@ impl Embedded {
     }
 
     async fn collect_if_full(&self, left: Option<&Left>) -> Result<Option<Left>, ConnectorError> {
-        let (held, unpins, refusals) = (self.node.store.bytes(), self.unpins(), self.node.store.refusals());
+        let (unpins, refusals) = (self.unpins(), self.node.store.refusals());
         let now = || self.node.clock.now().mono;
-        let most = self.node.store.bytes_max()?;
+        let RepoStat { repo_size: held, storage_max: most } = self.node.space().await?;
         let is_high = u128::from(held) * 100 > u128::from(most) * u128::from(self.node.config.gc_watermark);
         // An add that fills the node protects its blocks until it fails. Then only the refusal indicates new garbage.
         let refused = |left: &Left| left.refusals != refusals && now() >= left.at + left.pause;
