@@ -160,7 +160,8 @@ impl Integrity {
     pub(crate) fn note_damage(&self, cids: &[Cid], damage: &str) {
         cids.iter().for_each(|cid| self.checks.forget(cid));
         if let Err(error) = blocking(|| self.record_damage(cids, damage)) {
-            tracing::error!(%error, "cannot record that copies are damaged: the next check finds them again");
+            tracing::error!(%error, "cannot record that copies are damaged: all are checked until that succeeds");
+            self.note_untraced();
         }
     }
 

@@ -637,3 +637,21 @@ async fn a_copy_whose_check_was_denied_is_checked_after_the_next_start() {
 
     assert!(tracker.status(&cid(0)).await.status.error.contains("is damaged"));
 }
+
+#[tokio::test]
+async fn damage_that_a_full_disk_cannot_record_is_searched_until_it_is_recorded() {
+    let (world, is_elsewhere) = holding(1).await;
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    is_elsewhere.store(false, Ordering::SeqCst);
+    world.daemon.corrupt(cid(0));
+    world.store.break_writes(Some(StoreError::Full("no space".into())));
+
+    tokio::join!(tracker.verify(Vec::new()).expect("supported").collect::<Vec<_>>(), pass(&world, 30));
+    assert!(tracker.scrub().has_untraced_damage);
+    world.store.break_writes(None);
+    pass(&world, 30).await;
+
+    assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+    assert!(!tracker.scrub().has_untraced_damage);
+}
