@@ -19,6 +19,11 @@ pub trait Accounts: Send + Sync + 'static {
     /// Changes records durably, and waits a moment until the members that answer have the change too. Returns the others.
     async fn edit_records(&self, edits: RecordEdits) -> Result<Vec<PeerId>, ClusterError>;
 
+    /// Waits for the records that a member has now, and returns whether they are here.
+    async fn take_records(&self, _member: PeerId) -> Result<bool, ClusterError> {
+        Ok(false)
+    }
+
     /// Whether this peer has something.
     async fn has(&self, fact: Fact) -> Result<bool, ClusterError>;
 

@@ -427,6 +427,8 @@ rpc_table! {
         Closed unary Records (String) -> RecordsOf = |c, prefix| c.accounts.records(prefix);
         /// Changes records, and returns the members that lack the change.
         Closed unary EditRecords (RecordEdits) -> Vec<PeerId> = |c, edits| c.accounts.edit_records(edits);
+        /// Waits for the records of the member that asks, and returns whether they are here.
+        Trusted unary TakeRecords (PeerId) -> bool = |c, asker| c.accounts.take_records(asker);
         /// Whether this peer has a record, a request or a block.
         Trusted unary Has (Fact) -> bool = |c, fact| c.accounts.has(fact);
         /// Whether another peer has it.

@@ -96,6 +96,7 @@ fn method_policies_match_the_reference() {
         "Cluster.Release",
         "Cluster.UsedSettings",
         "Accounts.Has",
+        "Accounts.TakeRecords",
         "Accounts.Sizes",
         "Accounts.RemovedTerms",
         "Accounts.RemovedRequests",

@@ -6,7 +6,7 @@ use super::tenant::TenantView;
 use async_trait::async_trait;
 use cluster_component::component::{Accounts, Pins};
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::{in_time, sleep};
+use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts as AccountsRpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
@@ -24,7 +24,6 @@ use std::time::Duration;
 
 /// How long a request waits for other peers. A change usually reaches them within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(2);
-const ASKED_EVERY: Duration = Duration::from_millis(20);
 
 #[async_trait]
 impl Accounts for MainCluster {
@@ -36,23 +35,17 @@ impl Accounts for MainCluster {
 
     async fn edit_records(&self, edits: RecordEdits) -> Result<Vec<PeerId>, ClusterError> {
         self.pin_log.check_writable()?;
-        let Some((last, exists)) = edits.last().map(|(key, value)| (Fact::Record(key.clone()), value.is_some())) else {
+        if edits.is_empty() {
             return Ok(Vec::new());
-        };
+        }
         self.pin_log
             .log_asked_records(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect())
             .await?;
-        self.parts.consensus.wait_for_sync().await?;
-        let arrives = async |peer| {
-            while self.ask_for(peer, last.clone()).await? != exists {
-                sleep(&*self.parts.clock, ASKED_EVERY).await;
-            }
-            Some(peer)
-        };
-        let connected = self.trusted(self.parts.network.connected()).into_iter();
-        let reached = join_all(connected.map(|peer| in_time(&*self.parts.clock, PATIENCE, arrives(peer)))).await;
-        let members = self.trusted(self.roster.voters().await?).into_iter();
-        Ok(members.filter(|peer| !reached.contains(&Some(Some(*peer)))).collect())
+        self.share_records().await
+    }
+
+    async fn take_records(&self, member: PeerId) -> Result<bool, ClusterError> {
+        self.catch_up_with_records(member).await
     }
 
     async fn has(&self, fact: Fact) -> Result<bool, ClusterError> {
@@ -134,7 +127,7 @@ impl MainCluster {
         answers.any(|has| ready(has == Some(true))).await
     }
 
-    fn trusted(&self, mut peers: BTreeSet<PeerId>) -> BTreeSet<PeerId> {
+    pub(super) fn trusted(&self, mut peers: BTreeSet<PeerId>) -> BTreeSet<PeerId> {
         peers.retain(|peer| *peer != self.parts.rpc.me() && self.parts.consensus.trusts(peer));
         peers
     }

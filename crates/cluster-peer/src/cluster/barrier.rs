@@ -1,11 +1,13 @@
 //! Lets a client find at this peer what another one has acknowledged. New pins wait for nobody: before a request that reads the
-//! pinset, this peer catches up with the connected members.
+//! pinset, this peer catches up with the connected members. Every login reads records, so there the peer that changes them has the
+//! members catch up.
 
 use super::MainCluster;
 use crate::pinlog::Change;
 use cluster_component::component::{Basis, CatchUp, Leadership};
 use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::ports::in_time;
+use cluster_component::rpc::{Accounts, Target};
 use cluster_types::{PeerId, Pin, Requests};
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -66,6 +68,25 @@ impl MainCluster {
             Some(from) => Box::pin(self.pin_log.change_all([cid, from], &[], |[requests, _]| decide(requests))).await,
             None => self.pin_log.change(cid, decide).await,
         }
+    }
+
+    /// Has the connected members catch up with the records of this peer. Returns the members that lack some.
+    pub(super) async fn share_records(&self) -> Result<Vec<PeerId>, ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        let takes = async |peer| {
+            let asking = self.parts.rpc.call::<Accounts::TakeRecords>(Target::Peer(peer), self.parts.rpc.me());
+            (in_time(&*self.parts.clock, CAUGHT_UP_WITHIN, asking).await == Some(Ok(true))).then_some(peer)
+        };
+        let reached = join_all(self.trusted(self.parts.network.connected()).into_iter().map(takes)).await;
+        let members = self.trusted(self.roster.voters().await?).into_iter();
+        Ok(members.filter(|peer| !reached.contains(&Some(*peer))).collect())
+    }
+
+    /// Whether this peer has got the records that a member has now.
+    pub(super) async fn catch_up_with_records(&self, member: PeerId) -> Result<bool, ClusterError> {
+        self.pin_log.refuse_if_follower()?;
+        self.parts.consensus.wait_for_sync().await?;
+        Ok(self.parts.consensus.catch_up_with_records(member).await? == CatchUp::Done)
     }
 
     /// Returns false if there is nobody to wait for.

@@ -66,6 +66,25 @@ fn a_revocation_names_a_member_that_is_down_which_has_it_before_it_admits_anybod
 }
 
 #[test]
+fn a_member_that_a_change_of_records_does_not_name_has_all_of_it() {
+    for raft in [None, Some(founded_by(3))] {
+        let cluster = Cluster::of(3, &Setup { raft, ..setup(-1, -1) });
+        cluster.run(30);
+        for round in 0..30 {
+            // As for a user with a token that has never reached the others.
+            let edits = vec![("rights".into(), Some(vec![round])), ("token".into(), None)];
+
+            let lacking = cluster.ask(usize::from(round) % 3, |c| async move { c.edit_records(edits).await });
+
+            assert_eq!(lacking, Ok(Vec::new()));
+            for peer in &cluster.peers {
+                assert_eq!(peer.consensus().state().record("rights"), Ok(Some(vec![round])));
+            }
+        }
+    }
+}
+
+#[test]
 fn a_pin_that_is_made_again_at_another_peer_replaces_the_acknowledged_one() {
     let cluster = Cluster::of(3, &setup(-1, -1));
     cluster.pin(0, 1);
