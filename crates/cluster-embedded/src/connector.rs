@@ -583,7 +583,7 @@ impl IpfsConnector for Embedded {
         }
         let looked = self.node.look_for_losses().await;
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
-        warnings.extend(looked.err().map(|error| format!("{NOT_KNOWN} whether all segments are there: {error}")));
+        warnings.extend(looked.err().map(|error| format!("{NOT_KNOWN} whether all blocks are there: {error}")));
         if self.node.blocking(|node| node.store.has_untraced_damage()).await? {
             warnings.push(format!(
                 "{NOT_KNOWN} yet which copies are whole: it is looking for the pins of blocks that can be damaged"

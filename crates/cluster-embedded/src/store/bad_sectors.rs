@@ -5,6 +5,7 @@ use super::{Blockstore, Folder, Limits, Root, Size, segment};
 use bytes::Bytes;
 use cid::Cid;
 use cluster_datastore::MemoryStore;
+use cluster_types::store::StoreError;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::ops::Range;
@@ -157,4 +158,22 @@ fn a_collection_notices_megabytes_of_bad_sectors_and_rescues_the_blocks_behind_t
     assert_eq!(collected.expect("collected").failures.len(), 1);
     let is_present = large.map(|(cid, _)| store.present(&cid).expect("an answer").is_some());
     assert_eq!((is_present, store.has_untraced_damage()), ([false, false, true, false], Ok(true)));
+}
+
+#[test]
+fn damage_that_a_read_cannot_record_fails_each_look_for_losses_until_it_is_recorded() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let index = Arc::new(MemoryStore::new());
+    let store = filled(folder.path(), &index);
+    let _bad = BadSector::at(folder.path(), IN_SECOND);
+    index.break_writes(Some(StoreError::Full("no space".into())));
+
+    store.get(&blocks()[1].0).expect_err("the damage cannot be recorded");
+    store.look_for_losses().expect_err("nor now");
+    store.suspect_all().expect_err("nor this");
+    assert_eq!(store.has_untraced_damage(), Ok(true));
+    index.break_writes(None);
+    store.look_for_losses().expect("recorded");
+
+    assert_eq!((store.present(&blocks()[1].0), store.has_untraced_damage()), (Ok(None), Ok(true)));
 }

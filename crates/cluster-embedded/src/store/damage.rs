@@ -95,8 +95,11 @@ impl Blockstore {
                 self.set_damaged(cid.hash(), location, false)?;
                 return Ok(Some(Bytes::from(record.bytes).slice(record.data_at..)));
             }
+            // The index can be on a full disk. Then each look for losses fails until it has recorded the damage.
+            let is_news =
+                self.set_damaged(cid.hash(), location, true).inspect_err(|_| self.suspect(location.segment))?;
             // The loss of a whole disk is logged once.
-            if self.set_damaged(cid.hash(), location, true)? && !self.disks.of(location.segment).is_lost() {
+            if is_news && !self.disks.of(location.segment).is_lost() {
                 let segment = self.disks.path(location.segment);
                 tracing::error!(%cid, segment = %segment.display(), "a stored block is damaged: check the disk");
             }
@@ -157,21 +160,24 @@ impl Blockstore {
     /// Records that blocks of any pin may be missing.
     pub(crate) fn suspect_all(&self) -> Result<(), BlockError> {
         let _log = lock(&self.log);
-        self.index.set_untraced(true)?;
         self.damages.fetch_add(1, Ordering::Release);
         self.noticed.notify_one();
-        Ok(())
+        Ok(self.index.set_untraced(true)?)
     }
 
     /// Whether there is damage that was not traced to its pins yet, also from before the start.
     pub(crate) fn has_untraced_damage(&self) -> Result<bool, BlockError> {
-        Ok(self.index.is_untraced()?)
+        Ok(self.damages() != self.traced.load(Ordering::Acquire) || self.index.is_untraced()?)
     }
 
     /// Records that the damage up to this value of [`damages`](Self::damages) was traced.
     pub(crate) fn traced(&self, damages: u64) -> Result<(), BlockError> {
         let _log = lock(&self.log);
-        if self.damages() == damages { Ok(self.index.set_untraced(false)?) } else { Ok(()) }
+        if self.damages() == damages {
+            self.index.set_untraced(false)?;
+            self.traced.store(damages, Ordering::Release);
+        }
+        Ok(())
     }
 
     /// Tries to open each segment, so that one with a wrong owner or mode is [reported](Self::unreadable_segment) before it
@@ -213,14 +219,19 @@ impl Blockstore {
 
     /// Reads all blocks of a segment, and records which are damaged.
     pub(super) fn check_segment(&self, number: u32) -> Result<(), BlockError> {
-        lock(&self.suspects).insert(number, 0);
+        self.suspect(number);
         self.note_short_segments()
+    }
+
+    /// Has the next look for losses read the blocks of a segment.
+    fn suspect(&self, number: u32) {
+        lock(&self.suspects).insert(number, 0);
     }
 
     /// Returns the error of a failed pass over a segment. If that shows a loss, the next look for losses reads its blocks.
     pub(super) fn failed_at(&self, number: u32, error: &io::Error) -> BlockError {
         if is_loss(error) {
-            lock(&self.suspects).insert(number, 0);
+            self.suspect(number);
         }
         BlockError::io(&self.disks.path(number), error)
     }

@@ -91,6 +91,8 @@ pub struct Blockstore {
     arrived: AtomicU64,
     /// How often damage was noticed since the start. It changes while `log` is locked.
     damages: AtomicU64,
+    /// How much of that was traced. The index cannot always note that there is more.
+    traced: AtomicU64,
     /// See [`take_recovered`](Self::take_recovered).
     has_recovered: AtomicBool,
     noticed: Notify,

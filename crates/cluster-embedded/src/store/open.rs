@@ -106,6 +106,7 @@ impl Blockstore {
             held_in_generation: Mutex::default(),
             arrived: AtomicU64::new(0),
             damages: AtomicU64::new(0),
+            traced: AtomicU64::new(0),
             has_recovered: false.into(),
             noticed: Notify::new(),
             suspects: Mutex::new(suspects),
