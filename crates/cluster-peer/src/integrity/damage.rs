@@ -2,7 +2,7 @@
 //! check finds it whole.
 //!
 //! Each damaged copy also has a [mark](known_damage), because the index can be in memory only, and a connector need
-//! not remember damage.
+//! not remember damage. What the datastore refuses, as on a full disk, is kept in memory until it takes it.
 
 use super::Integrity;
 use crate::former;
@@ -29,6 +29,9 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// A copy counts as damaged after this many checks have failed although the daemon answers.
 const ATTEMPTS_MAX: u32 = 3;
+
+/// The most damaged copies that wait for the datastore. Further ones are found again by a check of all copies.
+const UNRECORDED_MAX: usize = 10_000;
 
 /// Whether a request was turned away, also by a proxy, before the daemon has tried to read.
 pub(super) fn is_refusal(error: &ConnectorError) -> bool {
@@ -138,8 +141,18 @@ impl Integrity {
         Ok(())
     }
 
-    /// Whether a copy has a mark. The datastore is read only if any copy has one.
+    /// Whether a copy is known to be damaged.
     pub(crate) fn is_marked(&self, cid: &Cid) -> Result<bool, StoreError> {
+        Ok(self.is_unrecorded(cid) || self.has_stored_mark(cid)?)
+    }
+
+    /// Whether a copy is damaged although its row does not say so yet.
+    pub(crate) fn is_unrecorded(&self, cid: &Cid) -> bool {
+        self.unrecorded.lock().contains(cid)
+    }
+
+    /// The datastore is read only if any copy has a mark.
+    fn has_stored_mark(&self, cid: &Cid) -> Result<bool, StoreError> {
         Ok(self.metrics.unrepaired_copies.get() > 0
             && blocking(|| self.durable.get(Table::Peer, &mark(cid)))?.is_some())
     }
@@ -147,7 +160,8 @@ impl Integrity {
     /// Call this when a copy is whole again, or was given up.
     pub(crate) fn unmark(&self, cid: &Cid) -> Result<(), StoreError> {
         let _one_at_a_time = lock_blocking(&self.marking);
-        if self.is_marked(cid)? {
+        self.unrecorded.lock().remove(cid);
+        if self.has_stored_mark(cid)? {
             let mut batch = Batch::new();
             batch.delete(Table::Peer, mark(cid));
             blocking(|| self.durable.write(batch))?;
@@ -159,9 +173,28 @@ impl Integrity {
     /// Records that these copies are damaged, as far as this peer should hold them, or keeps them for others.
     pub(crate) fn note_damage(&self, cids: &[Cid], damage: &str) {
         cids.iter().for_each(|cid| self.checks.forget(cid));
-        if let Err(error) = blocking(|| self.record_damage(cids, damage)) {
-            tracing::error!(%error, "cannot record that copies are damaged: all are checked until that succeeds");
+        let Err(error) = blocking(|| self.record_damage(cids, damage)) else { return };
+        tracing::error!(%error, "cannot record that copies are damaged: will retry");
+        let mut unrecorded = self.unrecorded.lock();
+        let (kept, further) = cids.split_at(cids.len().min(UNRECORDED_MAX - unrecorded.len()));
+        unrecorded.extend(kept);
+        drop(unrecorded);
+        if !further.is_empty() {
             self.note_untraced();
+        }
+    }
+
+    /// Records the damage that the datastore has refused.
+    pub(super) async fn keep_recording(self: Arc<Self>) {
+        loop {
+            sleep(&*self.clock, RETRY_AFTER).await;
+            let cids = Vec::from_iter(self.unrecorded.lock().iter().copied());
+            for cids in cids.chunks(PAGE_MAX) {
+                if blocking(|| self.record_damage(cids, NOTICED)).is_err() {
+                    break;
+                }
+                self.unrecorded.lock().retain(|cid| !cids.contains(cid));
+            }
         }
     }
 
@@ -174,16 +207,20 @@ impl Integrity {
             }
             if !self.is_marked(cid)? {
                 tracing::warn!(%cid, damage, "a copy is damaged: repairing it from other copies");
+                self.metrics.damaged_copies.inc();
+            }
+            if !self.has_stored_mark(cid)? {
                 marks.put(Table::Peer, mark(cid), Vec::new());
             }
             events.push(Event::Damaged(*cid, damage.to_owned()));
         }
         let count = marks.changes.len();
-        self.metrics.damaged_copies.inc_by(count as u64);
         let marked = if count == 0 { Ok(()) } else { self.durable.write(marks) };
         let marked = marked.map(|()| self.metrics.unrepaired_copies.add(count as i64));
         drop(one_at_a_time);
-        let synced = marked.and_then(|()| if count == 0 { Ok(()) } else { self.durable.sync() });
+        // A retry follows a failed sync of its marks too.
+        let is_synced = count == 0 && !cids.iter().any(|cid| self.is_unrecorded(cid));
+        let synced = marked.and_then(|()| if is_synced { Ok(()) } else { self.durable.sync() });
         Ok(self.index()?.take(events).and(synced)?)
     }
 

@@ -29,6 +29,7 @@ use confirming::{CHECKS_AT_ONCE, Checks};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use scrub::Scrub;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
@@ -80,6 +81,8 @@ pub(crate) struct Integrity {
     pub(crate) checks: Checks,
     /// Held while marks of damage are written, so that their count is exact.
     marking: Mutex<()>,
+    /// The damaged copies whose marks or rows could not be written.
+    unrecorded: Mutex<BTreeSet<Cid>>,
     scrub: Scrub,
     daemon_restarted: Notify,
     unsynced: Unsynced,
@@ -103,6 +106,7 @@ impl Integrity {
             scrub_interval: parts.scrub_interval.clone(),
             checks: Checks::default(),
             marking: Mutex::default(),
+            unrecorded: Mutex::default(),
             scrub: Scrub::default(),
             daemon_restarted: Notify::new(),
             unsynced: Unsynced::default(),
@@ -114,6 +118,7 @@ impl Integrity {
     pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
         self.start_scrubs(tasks);
         tasks.spawn_until_stopped("tracker-daemon-id", Arc::clone(self).watch_daemon_id());
+        tasks.spawn_until_stopped("tracker-unrecorded", Arc::clone(self).keep_recording());
         self.doubt_unsynced();
         tasks.spawn_until_stopped("tracker-unsynced", Arc::clone(self).watch_unsynced());
         for _ in 0..CHECKS_AT_ONCE {

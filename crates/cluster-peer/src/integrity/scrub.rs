@@ -103,7 +103,9 @@ impl Integrity {
     pub(crate) fn scrub_progress(&self) -> ScrubProgress {
         let mut progress = ScrubProgress::default();
         progress.is_enabled = !self.scrub_interval.get().is_zero();
-        progress.has_untraced_damage = *lock_blocking(&self.scrub.findings) > 0 || self.is_checking_unsynced();
+        progress.has_untraced_damage = *lock_blocking(&self.scrub.findings) > 0
+            || self.is_checking_unsynced()
+            || !self.unrecorded.lock().is_empty();
         let Some(stored) = *self.scrub.stored.lock() else { return progress };
         progress.last_pass_at = stored.last.map(|(_, ended)| ended);
         progress.running_since = stored.current.map(|pass| pass.began_at);

@@ -159,6 +159,11 @@ impl Integrity {
             let _turn = self.verifying.acquire().await;
             return Ok(match self.check_held(&pin, &reading).await {
                 Ok(Some(found)) if found.is_whole() => report(CheckResult::Whole, found.bytes, String::new()),
+                Ok(Some(found)) if self.is_unrecorded(&cid) => {
+                    let error =
+                        format!("{DAMAGED}: {}; no repair begins until the datastore can be written", describe(&found));
+                    report(CheckResult::Damaged, found.bytes, error)
+                }
                 // A kept copy is not repaired. Without a mark, it was given up meanwhile.
                 Ok(Some(found)) if !self.index()?.is_own(&pin) => match self.is_marked(&cid)? {
                     true => report(CheckResult::Damaged, found.bytes, format!("{KEPT_DAMAGED}: {}", describe(&found))),

@@ -7,6 +7,7 @@
 use super::shell::TrackerShell;
 use crate::backoff::backoff_after;
 use crate::census::{Asked, Question, Tally};
+use crate::integrity::NOTICED;
 use crate::sharding::Forms;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -20,7 +21,7 @@ use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::copies::{CopyState, PeerCopy};
 use cluster_types::drain::count_waiting;
-use cluster_types::integrity::{KEPT, KEPT_DAMAGED};
+use cluster_types::integrity::{DAMAGED, KEPT, KEPT_DAMAGED};
 use cluster_types::store::{DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, Surplus, TrackerStatus};
 use std::ops::{Bound, ControlFlow};
@@ -82,12 +83,12 @@ impl TrackerShell {
         known.unwrap_or_else(|| format!("{KEPT}: waiting for the peers that must hold it first to confirm a copy"))
     }
 
-    /// The message of a row. That of a kept copy says if it is damaged, so that nobody counts it.
+    /// The message of a row. It says if the copy is damaged, so that nobody counts it.
     pub(super) fn message_of(&self, cid: &Cid, row: &Row) -> String {
         if row.is_surplus() && self.integrity.is_marked(cid).unwrap_or(false) {
             return format!("{KEPT_DAMAGED}{}", row.error.strip_prefix(KEPT).unwrap_or_default());
         }
-        row.error.clone()
+        if self.hides_damage(cid, row) { format!("{DAMAGED}: {NOTICED}") } else { row.error.clone() }
     }
 
     pub(super) fn start_confirmations(self: &Arc<Self>, tasks: &TaskScope) {

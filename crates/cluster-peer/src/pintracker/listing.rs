@@ -55,6 +55,7 @@ impl TrackerShell {
         let has_begun = matches!(flight, Some((Kind::Pin, _)));
         let attempts = row.attempts.saturating_add(u32::from(has_begun));
         let (status, since) = match flight {
+            _ if self.hides_damage(cid, row) => (TrackerStatus::PIN_ERROR, row.since),
             // A failed pin stays an error until a retry makes progress, and a damaged copy until it is whole.
             Some((Kind::Pin, _)) if row.is_damaged() || row.status == TrackerStatus::PIN_ERROR && !has_advanced() => {
                 (row.status, row.since)
@@ -80,6 +81,11 @@ impl TrackerShell {
                 .map(|(_, due)| machine.due_at(due)),
             ..base.clone()
         }
+    }
+
+    /// Whether a row says `pinned` only because the damage could not be written to it.
+    pub(super) fn hides_damage(&self, cid: &Cid, row: &Row) -> bool {
+        row.status == TrackerStatus::PINNED && self.integrity.is_unrecorded(cid)
     }
 
     pub(super) fn flight(&self, cid: &Cid) -> Option<(Kind, Timestamp)> {
@@ -213,7 +219,9 @@ impl TrackerShell {
             {
                 self.short(TrackerStatus::PIN_QUEUED, pin.timestamp, &row.error)
             }
-            (Some(pin), Some(row)) if row.waiting.is_none() && row.status == TrackerStatus::PINNED => {
+            (Some(pin), Some(row))
+                if row.waiting.is_none() && row.status == TrackerStatus::PINNED && !self.hides_damage(cid, row) =>
+            {
                 let pinned = PinInfoShort { progress: row.size, ..self.short(TrackerStatus::PINNED, row.since, "") };
                 self.ask_daemon(pin, pinned).await
             }

@@ -639,7 +639,7 @@ async fn a_copy_whose_check_was_denied_is_checked_after_the_next_start() {
 }
 
 #[tokio::test]
-async fn damage_that_a_full_disk_cannot_record_is_searched_until_it_is_recorded() {
+async fn damage_that_a_full_disk_cannot_record_shows_at_once_and_is_recorded_later() {
     let (world, is_elsewhere) = holding(1).await;
     let (tracker, _tasks) = world.start(on_disk).await;
     pass(&world, 1).await;
@@ -647,7 +647,13 @@ async fn damage_that_a_full_disk_cannot_record_is_searched_until_it_is_recorded(
     world.daemon.corrupt(cid(0));
     world.store.break_writes(Some(StoreError::Full("no space".into())));
 
-    tokio::join!(tracker.verify(Vec::new()).expect("supported").collect::<Vec<_>>(), pass(&world, 30));
+    let checks = tracker.verify(Vec::new()).expect("supported").try_concat();
+    let (checks, ()) = tokio::join!(checks, pass(&world, 30));
+    let mut results = Vec::from_iter(checks.expect("checked").into_iter().map(|check| check.result));
+    results.retain(|result| *result != CheckResult::Progress);
+    assert_eq!(results, [CheckResult::Damaged]);
+    let status = tracker.status(&cid(0)).await.status;
+    assert!(status.status == TrackerStatus::PIN_ERROR && status.error.starts_with(DAMAGED), "{status:?}");
     assert!(tracker.scrub().has_untraced_damage);
     world.store.break_writes(None);
     pass(&world, 30).await;
