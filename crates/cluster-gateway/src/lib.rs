@@ -25,7 +25,7 @@ use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
-use cluster_http::access::{Guard, Need, Refused, User};
+use cluster_http::access::{Guard, Need, Refused, User, Users};
 use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, LogName, Recorder, RequestBody};
 use cluster_types::Multiaddr;
 use futures::future::{BoxFuture, Shared};
@@ -57,6 +57,8 @@ pub struct GatewayOptions {
     pub guard: Option<Guard>,
     /// Requests wait for this: a peer that has just started can lack rules of the denylist.
     pub caught_up: Option<Shared<BoxFuture<'static, ()>>>,
+    /// Requests are refused once these know that the peer was removed from its cluster.
+    pub users: Option<Arc<Users>>,
 }
 
 /// The gateway.
@@ -142,6 +144,9 @@ impl GatewayHandler {
         let (head, _body) = request.into_parts();
         if let Some(caught_up) = self.options.caught_up.as_ref().filter(|it| it.peek().is_none()) {
             caught_up.clone().await;
+        }
+        if self.options.users.as_ref().is_some_and(|users| users.is_peer_removed()) {
+            return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, "this peer was removed from its cluster"));
         }
         let guard = self.options.guard.as_ref();
         let Some(guard) = guard else { return Ok(self.answer(&head, None).await.unwrap_or_else(Refusal::answer)) };

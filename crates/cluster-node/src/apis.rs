@@ -74,6 +74,7 @@ impl Apis {
             let guard = guards.guard(Login::Required, None);
             let options = GatewayOptions {
                 caught_up: Some(async move { guard.lacks_records().map(drop).await }.boxed().shared()),
+                users: Some(Arc::clone(&guards.users)),
                 domains: node.gateway_domains.clone(),
                 dnslink: node.gateway_dnslink,
                 guard: node.gateway_login.then(|| guards.guard(Login::Required, None)),

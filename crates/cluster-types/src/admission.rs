@@ -68,7 +68,7 @@ impl RecordedTrust {
 pub struct Standing {
     /// Whether they ignore its changes, and give it no records.
     pub is_untrusted: bool,
-    /// Whether they have removed it for good.
+    /// Whether they have removed it: with crdt, for good.
     pub is_expelled: bool,
     /// Whether they say that the cluster has users.
     pub has_users: bool,

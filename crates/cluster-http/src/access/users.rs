@@ -101,6 +101,12 @@ impl Users {
         self.exist.load(Ordering::Relaxed)
     }
 
+    /// Whether the members are known to have removed this peer, which then gets no revocations and no rules of the denylist.
+    #[must_use]
+    pub fn is_peer_removed(&self) -> bool {
+        self.standing.lock().0.is_expelled
+    }
+
     /// Waits a moment for the records that this peer has missed before its start.
     pub(super) async fn standing(&self) -> Result<Standing, Refused> {
         let (known, until) = *self.standing.lock();

@@ -84,7 +84,11 @@ impl MainCluster {
             }
             inquiry.answered_at = self.parts.clock.now().mono;
         }
-        inquiry.standing
+        let mut standing = inquiry.standing;
+        if self.parts.consensus.missed_removal().is_some() {
+            (standing.is_untrusted, standing.is_expelled) = (true, true);
+        }
+        standing
     }
 
     /// Without a leader nothing can be revoked, and the operator must get in.

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Accounts as _, Pins as _, SharedSettings as _};
+use cluster_component::component::{Accounts as _, Members as _, Pins as _, SharedSettings as _};
 use cluster_component::patience;
 use cluster_component::ports::Clock as _;
 use cluster_types::{Pin, PinOptions};
@@ -63,6 +63,25 @@ fn a_revocation_names_a_member_that_is_down_which_has_it_before_it_admits_anybod
 
         assert_eq!((standing.lacks_records, cluster.peers[2].consensus().state().record("token")), (false, Ok(None)));
     }
+}
+
+#[test]
+fn a_raft_peer_that_was_removed_while_cut_off_does_not_rely_on_its_records_once_it_knows() {
+    let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(-1, -1) });
+    let is_expelled = || cluster.ask(2, |c| async move { c.await_records(Vec::new()).await }).is_expelled;
+    cluster.run(30);
+    assert!(!is_expelled());
+    let removed = cluster.id(2);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[removed]]);
+    cluster.run(60);
+    cluster.ask(0, |c| async move { c.peer_remove(removed).await }).expect("removed");
+    cluster.run(120);
+    assert!(!is_expelled());
+
+    cluster.net.heal();
+    cluster.run(60);
+
+    assert!(is_expelled());
 }
 
 #[test]
