@@ -47,6 +47,13 @@ impl Configuration {
         self.ipfsproxy.iter_mut().for_each(|proxy| proxy.login = Login::Any);
     }
 
+    /// Whether an API needs a login also while the cluster has no users.
+    pub(crate) fn needs_own_login(&self) -> bool {
+        let ports =
+            [self.restapi.as_ref().map(|api| port(api, self)), self.pinsvcapi.as_ref().map(|api| port(api, self))];
+        ports.iter().flatten().any(|port| port.has_users || port.login == Login::Required)
+    }
+
     /// A warning for each port that needs no login, if other machines can reach it, or if other ports do need one.
     pub(crate) fn open_ports(&self, cluster_has_users: bool) -> Vec<String> {
         let proxy = self.ipfsproxy.as_ref().map(|proxy| Port {

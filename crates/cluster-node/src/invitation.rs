@@ -57,7 +57,7 @@ impl Membership {
         serde_json::from_str(&answer).map_err(|error| Refused(format!("invalid answer: {error}")))?
     }
 
-    /// Closes the ports of the peer if the cluster has users. It is trusted now, also if it reaches no member at its start.
+    /// Closes the ports of the peer if the cluster has users, or the member has some of its own. It is trusted now, also if it reaches no member at its start.
     ///
     /// # Errors
     /// When the folder cannot be written.
@@ -116,7 +116,7 @@ impl Inviter {
         trusted_peers.dedup();
         let membership = Membership {
             secret: configuration.cluster.secret.clone(),
-            has_users: false,
+            has_users: configuration.needs_own_login(),
             uses_raft: configuration.raft.is_some(),
             cluster_name: configuration.crdt.cluster_name.clone(),
             trusted_peers,
@@ -133,10 +133,8 @@ impl Inviter {
         match self.rpc.call::<Cluster::Admit>(Target::Local, (guest, peer)).await {
             Ok(true) => {
                 let standing = self.rpc.call::<Accounts::StandingOf>(Target::Local, peer).await;
-                Ok(Membership {
-                    has_users: standing.map_err(|error| Refused(error.message))?.has_users,
-                    ..self.membership.clone()
-                })
+                let has_users = standing.map_err(|error| Refused(error.message))?.has_users;
+                Ok(Membership { has_users: has_users || self.membership.has_users, ..self.membership.clone() })
             }
             Ok(false) => Err(Unanswered(NOT_OPEN.into())),
             Err(error) => Err(Refused(error.message)),

@@ -117,6 +117,23 @@ fn proc_an_invited_machine_is_closed_although_it_has_never_met_a_member() {
 }
 
 #[test]
+fn proc_an_invited_machine_is_closed_if_the_member_has_only_users_of_its_file() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let mut program = service();
+    program.env("CLUSTER_RESTAPI_BASICAUTHCREDENTIALS", "root:a-long-password");
+    let _founder = first.start(program, &["up"], "").until_up();
+    let root = Admin("root:a-long-password".into());
+
+    let _up = start(&second, &root.until_ok(&first, "peers invite")).until_up();
+
+    assert!(format!("{:?}", second.run(ctl(), &["user", "add", "eve", "--role", "admin"])).contains("unauthorized"));
+    let ada: serde_json::Value =
+        serde_json::from_str(&root.until_ok(&first, "--enc json user add ada --role admin")).expect("a user");
+    Admin(format!("ada:{}", ada["password"].as_str().expect("a password"))).until_ok(&second, "pin ls");
+}
+
+#[test]
 fn proc_an_invitation_ends_with_its_admin() {
     let Some(machines) = Machines::new() else { return };
     let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
