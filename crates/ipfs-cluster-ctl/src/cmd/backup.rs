@@ -90,11 +90,11 @@ fn parameters(args: &BackupRestore) -> Result<Vec<(String, String)>, Failure> {
         ("user", &args.user),
         ("replication", &args.replication.map(|copies| copies.to_string())),
         ("users", &Some(args.users.to_string())),
+        ("dry-run", &args.dry_run.then(|| "true".into())),
         // Earlier versions refuse these three.
         ("node", &args.node),
         ("lost", &args.lost.then(|| "true".into())),
         ("settings", &args.settings.then(|| "true".into())),
-        ("dry-run", &Some(args.dry_run.to_string())),
     ];
     let mut pairs: Vec<_> =
         flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect();
