@@ -6,20 +6,25 @@ use crate::store::{BlockError, Root};
 use cluster_types::Cid;
 use cluster_types::purge::Purged;
 use dag::links::Walk;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 impl Node {
-    /// This takes about 300 bytes of memory for each block of the content.
+    /// This takes about 400 bytes of memory for each block of the content.
     pub(crate) fn purge(&self, content: &[Cid], roots: Roots<'_>) -> Result<Purged, BlockError> {
         let mut blocks = HashMap::new();
+        let mut found = BTreeSet::new();
         for root in content {
-            self.each_stored(Walk::new(**root), |cid| {
-                blocks.insert(*cid.hash(), cid);
+            if found.contains(root) {
+                continue;
+            }
+            self.each_block(Walk::new(**root), |cid, is_stored| {
+                found.insert(Cid(cid));
+                blocks.extend(is_stored.then_some((*cid.hash(), cid)));
             })?;
         }
         let removed = self.store.erase(&Vec::from_iter(blocks.values().copied()), roots)?;
         let mut purged = Purged::default();
-        purged.found = blocks.values().copied().map(Cid).collect();
+        purged.found = Vec::from_iter(found);
         for cid in &removed {
             blocks.remove(cid.hash());
         }
@@ -34,21 +39,21 @@ impl Node {
                 Root::Pinned(cid, depth) | Root::Wanted(cid, depth) => (cid, depth),
                 Root::Single(cid) => (cid, Some(0)),
             };
-            self.each_stored(Walk::to_depth(root, depth), |cid| {
+            self.each_block(Walk::to_depth(root, depth), |cid, _| {
                 purged.kept_by.extend(blocks.get(cid.hash()).map(|_| Cid(root)))
             })
         })?;
         Ok(purged)
     }
 
-    /// Blocks that are a part of their CID are followed, but not visited.
-    fn each_stored(&self, mut walk: Walk, mut visit: impl FnMut(cid::Cid)) -> Result<(), BlockError> {
+    /// Also says whether each is stored. Blocks that are a part of their CID are followed, but not visited.
+    fn each_block(&self, mut walk: Walk, mut visit: impl FnMut(cid::Cid, bool)) -> Result<(), BlockError> {
         while let Some(cid) = walk.next() {
-            let Some(present) = self.store.look_up(&cid)? else { continue };
+            let present = self.store.look_up(&cid)?;
             if !dag::is_inline(&cid) {
-                visit(cid);
+                visit(cid, present.is_some());
             }
-            if !present.leaf
+            if present.is_some_and(|present| !present.leaf)
                 && walk.needs_links(&cid)
                 && let Some(data) = self.store.get(&cid)?
             {

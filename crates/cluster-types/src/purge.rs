@@ -28,7 +28,7 @@ pub struct Purged {
     pub removed_blocks: u64,
     /// How many it still has.
     pub kept_blocks: u64,
-    /// The blocks of both kinds. Only the peer itself knows them.
+    /// The blocks of both kinds, and those that they link to. Only the peer itself knows them.
     #[serde(skip)]
     pub found: Vec<Cid>,
     /// Up to [`KEEPERS_MAX`](Self::KEEPERS_MAX) of the roots that need those.

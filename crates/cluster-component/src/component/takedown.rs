@@ -15,6 +15,12 @@ pub trait Takedown: Send + Sync + 'static {
     /// Does that at this peer, once it has the unpin of the sender.
     async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError>;
 
+    /// The blocks that this peer knows to belong to purged content.
+    async fn purged_blocks(&self, content: Cid) -> Result<Vec<Cid>, ClusterError>;
+
+    /// Adds to those, for the next purge.
+    async fn add_purged_blocks(&self, content: Cid, blocks: Vec<Cid>) -> Result<(), ClusterError>;
+
     /// A denied block, from a member that drains. Its pins move with all their blocks, because a rule can be a mistake.
     async fn take_over_block(&self, cid: Cid) -> Option<Bytes>;
 

@@ -183,6 +183,13 @@ fn removed_requests(pins: &dyn Pins, query: TrashQuery) -> crate::PageStream<(Ci
         .boxed()
 }
 
+fn purged_blocks(takedown: Arc<dyn component::Takedown>, content: CidOf) -> PageStream<CidOf, ClusterError> {
+    let pages = |all: Vec<CidOf>| {
+        futures::stream::iter(Vec::from_iter(all.chunks(crate::PAGE_MAX).map(|page| Ok(page.to_vec()))))
+    };
+    futures::TryFutureExt::try_flatten_stream(async move { takedown.purged_blocks(content).await.map(pages) }).boxed()
+}
+
 fn request_digests(consensus: &dyn component::Consensus, cids: &[CidOf]) -> Result<Vec<bytes::Bytes>, ClusterError> {
     let state = consensus.state();
     let digest = |cid: &CidOf| Ok(component::Basis::of(*cid, &state.requests(cid)?).digest.to_vec().into());
@@ -304,6 +311,10 @@ rpc_table! {
         Closed unary Purge (CidOf) -> Vec<Purged> = |c, cid| c.takedown.purge(cid);
         /// Deletes it here, after the unpin of the sender. The reference does not have it.
         Trusted long PurgeLocal (PurgeOrder) -> Purged = |c, order| c.takedown.purge_here(order);
+        /// The blocks that this peer knows to belong to purged content.
+        Trusted stream PurgedBlocks (CidOf) -> CidOf = |c, content| purged_blocks(Arc::clone(&c.takedown), content);
+        /// Adds to those.
+        Trusted unary AddPurgedBlocks ((CidOf, Vec<CidOf>)) -> () = |c, (content, blocks)| c.takedown.add_purged_blocks(content, blocks);
         /// The values that this peer uses, once it has the changes of that one.
         Trusted unary UsedSettings (PeerId) -> UsedValues = |c, asker| c.settings.used_settings(asker);
         /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.

@@ -112,6 +112,8 @@ fn method_policies_match_the_reference() {
         "Cluster.MetMembers",
         "Cluster.TakeChanges",
         "Cluster.PurgeLocal",
+        "Cluster.PurgedBlocks",
+        "Cluster.AddPurgedBlocks",
         "Jobs.Own",
         "Jobs.CancelOwn",
     ];

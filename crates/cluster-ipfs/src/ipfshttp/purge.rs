@@ -14,16 +14,17 @@ const ASKED_MAX: u64 = 8;
 
 impl IpfsHttp {
     pub(super) async fn purge_below(&self, roots: &[Cid]) -> Result<Purged, ConnectorError> {
-        let stored = self.stored_below(roots).await.map_err(|error| match error.is_blocked() {
+        let (stored, absent) = self.blocks_below(roots).await.map_err(|error| match error.is_blocked() {
             true => ConnectorError::Blocked(format!(
                 "{error}: the IPFS daemon unpins nothing that its own denylist has, so remove that rule first"
             )),
             false => error,
         })?;
-        if stored.is_empty() {
-            return Ok(Purged::default());
-        }
         let mut purged = Purged::default();
+        purged.found = absent;
+        if stored.is_empty() {
+            return Ok(purged);
+        }
         purged.error =
             self.repo_gc().await?.into_iter().map(|row| row.error).find(|error| !error.is_empty()).unwrap_or_default();
         for cid in stored {
@@ -40,13 +41,19 @@ impl IpfsHttp {
         Ok(purged)
     }
 
-    async fn stored_below(&self, roots: &[Cid]) -> Result<Vec<Cid>, ConnectorError> {
+    /// Those that are stored, and those that are only linked.
+    async fn blocks_below(&self, roots: &[Cid]) -> Result<(Vec<Cid>, Vec<Cid>), ConnectorError> {
         let mut stored = Vec::new();
+        let mut absent = Vec::new();
         let mut seen = HashSet::new();
         for root in roots {
             let mut walk = Walk::new(**root);
             while let Some(cid) = walk.next().map(Cid) {
-                if !seen.insert(*cid.hash()) || !self.has_block(&cid).await? {
+                if !seen.insert(*cid.hash()) {
+                    continue;
+                }
+                if !self.has_block(&cid).await? {
+                    absent.push(cid);
                     continue;
                 }
                 stored.extend((!dag::is_inline(&cid)).then_some(cid));
@@ -55,7 +62,7 @@ impl IpfsHttp {
                 }
             }
         }
-        Ok(stored)
+        Ok((stored, absent))
     }
 
     /// One pin that needs a block. The type of a block below a root is `indirect through ROOT`.

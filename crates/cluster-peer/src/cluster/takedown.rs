@@ -6,6 +6,8 @@
 //! peer   "purged-list/" multihash CID   a list of shards of that content
 //!        "purged-part/" multihash CID   a block of it, which can have stayed, or return with a refused upload
 //! ```
+//!
+//! A member can have blocks of the content without those that lead there. So it purges again with the blocks that the others have found.
 
 use super::MainCluster;
 use crate::census::CALL_TIMEOUT;
@@ -14,19 +16,23 @@ use bytes::Bytes;
 use cluster_component::component::Takedown;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::{Cluster as ClusterRpc, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
-use cluster_types::Cid;
 use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, PeerId};
+use futures::TryStreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 const PINNED_AGAIN: &str = "this peer has a pin of it, which a client or a followed name can have made again";
 const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust this peer: run `ipfs-cluster-ctl ipfs gc`";
+
+/// The blocks in one call, which a member syncs.
+const SENT_AT_ONCE: usize = 4_096;
 
 #[async_trait]
 impl Takedown for MainCluster {
@@ -40,19 +46,31 @@ impl Takedown for MainCluster {
                 Err(error) => return Err(error),
             }
         }
-        let purge_at = async |peer| {
-            let answer = self.parts.rpc.call::<ClusterRpc::PurgeLocal>(Target::Peer(peer), order.clone()).await;
-            let mut purged = answer.unwrap_or_else(|error| {
-                let mut failed = Purged::default();
-                failed.error =
-                    if error.is_unknown_call() { UNABLE.into() } else { format!("{error} (repeat the purge later)") };
-                failed
-            });
-            purged.peer = Some(peer);
-            purged.peername = self.roster.name_of(&peer);
-            purged
+        let mut members = Vec::from_iter(self.all_members().await?.into_iter().map(Purging::at));
+        let mut found = BTreeSet::new();
+        let mut due = Vec::from_iter(&mut members);
+        // It ends, because each round adds to the blocks that are found.
+        while !due.is_empty() {
+            join_all(due.iter_mut().map(|member| member.purge(&self.parts.rpc, &order, &found))).await;
+            for member in due.into_iter().filter(|member| self.parts.consensus.trusts(&member.peer)) {
+                member.list_blocks(&self.parts.rpc, cid, &mut found).await;
+            }
+            due = members.iter_mut().filter(|member| member.lacks_some_of(&found)).collect();
+        }
+        let named = |Purging { peer, mut result, .. }| {
+            result.peer = Some(peer);
+            result.peername = self.roster.name_of(&peer);
+            result
         };
-        Ok(join_all(self.all_members().await?.into_iter().map(purge_at)).await)
+        Ok(members.into_iter().map(named).collect())
+    }
+
+    async fn purged_blocks(&self, content: Cid) -> Result<Vec<Cid>, ClusterError> {
+        Ok(Vec::from_iter(blocking(|| Remembered::Blocks.get(&*self.parts.store, &content))?))
+    }
+
+    async fn add_purged_blocks(&self, content: Cid, blocks: Vec<Cid>) -> Result<(), ClusterError> {
+        Ok(blocking(|| Remembered::Blocks.add(&*self.parts.store, &content, &blocks))?)
     }
 
     async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError> {
@@ -68,11 +86,15 @@ impl Takedown for MainCluster {
         let mut batch = Batch::new();
         self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
-        roots.extend(blocking(|| Remembered::Blocks.get(store, &order.cid))?);
+        let known = blocking(|| Remembered::Blocks.get(store, &order.cid))?;
+        roots.extend(&known);
         self.check_collectable().await?;
         self.let_unpins_finish().await;
         let mut purged = self.parts.connector.purge(roots).await?;
-        blocking(|| Remembered::Blocks.add(store, &order.cid, &purged.found.drain(..).collect()))?;
+        let found = std::mem::take(&mut purged.found);
+        blocking(|| Remembered::Blocks.add(store, &order.cid, found.iter().filter(|cid| !known.contains(cid))))?;
+        purged.kept_by =
+            blocking(|| purged.kept_by.iter().flat_map(|cid| self.pins_with(*cid)).take(Purged::KEEPERS_MAX).collect());
         Ok(purged)
     }
 
@@ -100,6 +122,13 @@ impl Takedown for MainCluster {
 }
 
 impl MainCluster {
+    /// What a user can unpin to release a root: for a shard, that is the content of which it is a part.
+    fn pins_with(&self, root: Cid) -> Vec<Cid> {
+        let owners = self.state.requests(&root).map(|requests| requests.by_owner).unwrap_or_default();
+        let pins = Vec::from_iter(owners.keys().map(|owner| Whole::of_owner(owner).map_or(root, |whole| whole.root)));
+        if pins.is_empty() { vec![root] } else { pins }
+    }
+
     /// Stores and returns these lists of shards, and those that the pinset, the trash or an earlier purge has for a CID.
     async fn remember_lists(&self, cid: Cid, mut lists: BTreeSet<Cid>) -> Result<BTreeSet<Cid>, ClusterError> {
         let cids = both_versions(cid);
@@ -113,6 +142,60 @@ impl MainCluster {
             Remembered::Lists.add(&*self.parts.store, &cid, &lists)?;
             Ok(lists)
         })
+    }
+}
+
+/// A purge at one member.
+struct Purging {
+    peer: PeerId,
+    result: Purged,
+    /// How many of the blocks that were found it knows.
+    known: usize,
+}
+
+impl Purging {
+    fn at(peer: PeerId) -> Self {
+        Self { peer, result: Purged::default(), known: 0 }
+    }
+
+    fn lacks_some_of(&self, found: &BTreeSet<Cid>) -> bool {
+        self.result.error.is_empty() && self.known < found.len()
+    }
+
+    async fn purge(&mut self, rpc: &Rpc, order: &PurgeOrder, found: &BTreeSet<Cid>) {
+        let at = Target::Peer(self.peer);
+        let purging = async {
+            for page in Vec::from_iter(found.iter().copied()).chunks(SENT_AT_ONCE) {
+                rpc.call::<ClusterRpc::AddPurgedBlocks>(at, (order.cid, page.to_vec())).await?;
+            }
+            rpc.call::<ClusterRpc::PurgeLocal>(at, order.clone()).await
+        };
+        match purging.await {
+            Ok(mut purged) => {
+                purged.removed_blocks += self.result.removed_blocks;
+                self.result = purged;
+                self.known = found.len();
+            }
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    async fn list_blocks(&mut self, rpc: &Rpc, content: Cid, found: &mut BTreeSet<Cid>) {
+        if !self.result.error.is_empty() {
+            return;
+        }
+        match rpc.stream::<ClusterRpc::PurgedBlocks>(Target::Peer(self.peer), content).try_concat().await {
+            Ok(blocks) => {
+                self.known = self.known.max(blocks.len());
+                found.extend(blocks);
+            }
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    fn fail(&mut self, error: &RpcError) {
+        self.result.error =
+            if error.is_unknown_call() { UNABLE.into() } else { format!("{error} (repeat the purge later)") };
     }
 }
 
@@ -141,11 +224,15 @@ impl Remembered {
         Ok(cids)
     }
 
-    fn add(self, store: &dyn Datastore, content: &Cid, cids: &BTreeSet<Cid>) -> Result<(), StoreError> {
+    fn add<'a>(
+        self,
+        store: &dyn Datastore,
+        content: &Cid,
+        cids: impl IntoIterator<Item = &'a Cid>,
+    ) -> Result<(), StoreError> {
         let key = |cid: &Cid| [self.prefix(content), cid.to_bytes()].concat();
-        let before = self.get(store, content)?;
         let mut batch = Batch::new();
-        cids.difference(&before).for_each(|cid| batch.put(Table::Peer, key(cid), Vec::new()));
+        cids.into_iter().for_each(|cid| batch.put(Table::Peer, key(cid), Vec::new()));
         store.write(batch).and_then(|()| store.sync())
     }
 }

@@ -186,6 +186,7 @@ as_json! {
     JobsReport, "list of jobs";
     PurgeOrder, "order to purge";
     Purged, "result of a purge";
+    (Cid, Vec<Cid>), "blocks of purged content";
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";

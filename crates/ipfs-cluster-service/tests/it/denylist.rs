@@ -170,6 +170,44 @@ fn proc_a_purge_deletes_the_bytes_everywhere_and_keeps_those_of_other_pins_and_o
 }
 
 #[test]
+fn proc_a_purge_reaches_the_blocks_at_a_member_that_lacks_the_root() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let add_alone = |at: usize, bytes: &[u8], option: &str| {
+        let file = places[at].path().join("file");
+        std::fs::write(&file, bytes).expect("written");
+        let holder = peers[at].ctl(&["id"]).stdout.split(' ').next().expect("an ID").to_owned();
+        let path = file.to_str().expect("a path");
+        add(&peers[at], &[option, "--replication=1", "--allocations", &holder, path])
+    };
+    let cid = add_alone(0, &content, "--wait");
+    let sharing = add_alone(1, &content[..265_000], "--wait");
+    add_alone(1, &content[262_144..], "--no-pin");
+    assert!(has_bytes(&places[1], &content[599_900..]));
+
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
+
+    assert!(run.code == 3 && run.stdout.contains(&format!("2 deleted, 1 kept\n    > kept for {sharing}\n")), "{run:?}");
+    assert!(places.iter().all(|place| !has_bytes(place, &content[599_900..])));
+    assert!(get(&peers[1], &format!("/ipfs/{sharing}")) == content[..265_000]);
+}
+
+#[test]
+fn proc_a_purge_names_the_sharded_content_that_keeps_a_block() {
+    let (places, peers) = cluster(&[&service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let cid = add_at(&peers[0], &places, &content[..265_000]);
+    let file = places[0].path().join("file");
+    std::fs::write(&file, &content).expect("written");
+    let path = file.to_str().expect("a path");
+    let root = add(&peers[0], &["--wait", "--shard", "--shard-size=300000", "--replication=1", path]);
+
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
+
+    assert!(run.stdout.ends_with(&format!("1 kept\n    > kept for {root}\n")), "{run:?}");
+}
+
+#[test]
 fn proc_a_purge_of_shards_names_a_member_that_is_down_and_reaches_it_when_it_is_repeated() {
     let (places, mut peers) = cluster(&[&service, &service], |_| {});
     let content = tree::bytes(1, 900_000);

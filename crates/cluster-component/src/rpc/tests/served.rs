@@ -256,6 +256,8 @@ component! {
     Takedown {}
     later purge(Cid) -> Answer<Vec<Purged>>;
     later purge_here(PurgeOrder) -> Answer<Purged>;
+    later purged_blocks(Cid) -> Answer<Vec<Cid>>;
+    later add_purged_blocks(Cid, Vec<Cid>) -> Answer<()>;
     later take_over_block(Cid) -> Option<Bytes>;
     later hand_over_block(Cid) -> Answer<Bytes>;
 }
