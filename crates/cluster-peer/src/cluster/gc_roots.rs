@@ -170,8 +170,10 @@ impl MainCluster {
             }
             tracing::warn!("the content of the trash stays, because {doubt}");
         }
-        // The entry of a shard does not name its root. In a purge, those of other content stay by their lists.
-        Ok(Arc::clone(&self.feed).removed_cids(move |removed| !is_purging || removed.pin.kind != PinType::Shard))
+        // The entry of a shard does not name its root, so a purge cannot hide it. One that other content shares stays by that list.
+        let purged = if is_purging { Arc::clone(&self.purged_parts.lock()) } else { Arc::default() };
+        Ok(Arc::clone(&self.feed)
+            .removed_cids(move |it| it.pin.kind != PinType::Shard || !purged.contains(&it.pin.cid)))
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.

@@ -22,14 +22,16 @@ use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
 use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, PeerId};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType};
 use futures::TryStreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 const PINNED_AGAIN: &str = "this peer has a pin of it, which a client or a followed name can have made again";
-const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust this peer: run `ipfs-cluster-ctl ipfs gc`";
+const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust this peer: run `ipfs-cluster-ctl ipfs gc`, \
+                      which also deletes the content of the trash";
 
 /// The blocks in one call, which a member syncs.
 const SENT_AT_ONCE: usize = 4_096;
@@ -82,19 +84,26 @@ impl Takedown for MainCluster {
         }
         let _spares_the_trash = self.purging.lock().await;
         let store = &*self.parts.store;
-        roots.extend(self.remember_lists(order.cid, order.lists).await?);
+        let lists = self.remember_lists(order.cid, order.lists).await?;
+        roots.extend(&lists);
         let mut batch = Batch::new();
         self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
         let known = blocking(|| Remembered::Blocks.get(store, &order.cid))?;
         roots.extend(&known);
+        let shards = self.stored_shards(&lists).await;
+        *self.purged_parts.lock() = Arc::new(&known | &shards);
         self.check_collectable().await?;
         self.let_unpins_finish().await;
-        let mut purged = self.parts.connector.purge(roots).await?;
+        let purged = self.parts.connector.purge(roots).await;
+        *self.purged_parts.lock() = Arc::default();
+        let mut purged = purged?;
         let found = std::mem::take(&mut purged.found);
         blocking(|| Remembered::Blocks.add(store, &order.cid, found.iter().filter(|cid| !known.contains(cid))))?;
-        purged.kept_by =
-            blocking(|| purged.kept_by.iter().flat_map(|cid| self.pins_with(*cid)).take(Purged::KEEPERS_MAX).collect());
+        for root in std::mem::take(&mut purged.kept_by).into_iter().filter(|root| root.hash() != order.cid.hash()) {
+            purged.kept_by.extend(self.pins_with(root).await?);
+        }
+        purged.kept_by = purged.kept_by.into_iter().take(Purged::KEEPERS_MAX).collect();
         Ok(purged)
     }
 
@@ -122,11 +131,27 @@ impl Takedown for MainCluster {
 }
 
 impl MainCluster {
-    /// What a user can unpin to release a root: for a shard, that is the content of which it is a part.
-    fn pins_with(&self, root: Cid) -> Vec<Cid> {
-        let owners = self.state.requests(&root).map(|requests| requests.by_owner).unwrap_or_default();
-        let pins = Vec::from_iter(owners.keys().map(|owner| Whole::of_owner(owner).map_or(root, |whole| whole.root)));
-        if pins.is_empty() { vec![root] } else { pins }
+    /// What a user knows a root as. A part stands for its sharded content, as far as its request names that.
+    async fn pins_with(&self, root: Cid) -> Result<Vec<Cid>, ClusterError> {
+        let mut requests = Vec::from_iter(self.stored_requests(root).await?.by_owner);
+        requests.extend(self.feed.removals_of(&[root]).await?.into_iter().map(|removed| (removed.owner, removed.pin)));
+        let known_as = |(owner, pin): &(Owner, Pin)| match pin.kind {
+            PinType::Shard => Whole::of_owner(owner).map(|whole| whole.root),
+            PinType::ClusterDag => pin.reference,
+            _ => Some(root),
+        };
+        Ok(if requests.is_empty() { vec![root] } else { requests.iter().filter_map(known_as).collect() })
+    }
+
+    /// The shards in those of these lists that this peer has.
+    async fn stored_shards(&self, lists: &BTreeSet<Cid>) -> BTreeSet<Cid> {
+        let mut shards = BTreeSet::new();
+        for list in lists {
+            if self.parts.connector.has_block(list).await == Ok(true) {
+                shards.extend(self.sharding.shards_in(list).await.unwrap_or_default());
+            }
+        }
+        shards
     }
 
     /// Stores and returns these lists of shards, and those that the pinset, the trash or an earlier purge has for a CID.

@@ -208,6 +208,32 @@ fn proc_a_purge_names_the_sharded_content_that_keeps_a_block() {
 }
 
 #[test]
+fn proc_a_purge_keeps_the_shards_in_the_trash_also_at_a_peer_that_lacks_their_list() {
+    let node = crate::ipfs_api::Node::start(|_| {});
+    let content = tree::bytes(1, 600_000);
+    let add_with = |options: &[&str], bytes: &[u8]| {
+        let file = node.folder.path().join("file");
+        std::fs::write(&file, bytes).expect("written");
+        add(&node.peer, &[options, &["--wait", "--replication=1", file.to_str().expect("a path")]].concat())
+    };
+    let cid = add_with(&[], &content[..265_000]);
+    let root = add_with(&["--shard", "--shard-size=300000"], &content);
+    let pin: serde_json::Value =
+        serde_json::from_str(&node.peer.ctl(&["--enc", "json", "pin", "ls", &root]).stdout).expect("a pin");
+    assert_eq!(node.peer.ctl(&["pin", "rm", "--wait", &root]).code, 0);
+    let purge = || node.peer.ctl(&["deny", "purge", &cid]).stdout;
+    assert!(purge().ends_with(&format!("1 kept\n    > kept for {root}\n")));
+
+    let removed = node.json(&format!(
+        "block/rm?arg={}",
+        pin["reference"]["/"].as_str().or(pin["reference"].as_str()).expect("a list")
+    ));
+
+    assert_eq!(removed["Error"].as_str().unwrap_or_default(), "");
+    assert!(purge().contains("0 deleted, 1 kept"));
+}
+
+#[test]
 fn proc_a_purge_of_shards_names_a_member_that_is_down_and_reaches_it_when_it_is_repeated() {
     let (places, mut peers) = cluster(&[&service, &service], |_| {});
     let content = tree::bytes(1, 900_000);
