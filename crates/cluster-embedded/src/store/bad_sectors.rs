@@ -177,3 +177,19 @@ fn damage_that_a_read_cannot_record_fails_each_look_for_losses_until_it_is_recor
 
     assert_eq!((store.present(&blocks()[1].0), store.has_untraced_damage()), (Ok(None), Ok(true)));
 }
+
+#[test]
+fn damage_that_a_read_could_not_record_is_recorded_when_the_store_is_closed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let index = Arc::new(MemoryStore::new());
+    let store = filled(folder.path(), &index);
+    let bad = BadSector::at(folder.path(), IN_SECOND);
+    index.break_writes(Some(StoreError::Full("no space".into())));
+    store.get(&blocks()[1].0).expect_err("the damage cannot be recorded");
+    index.break_writes(None);
+
+    store.close().expect("closed");
+
+    drop(bad);
+    assert_eq!((store.present(&blocks()[1].0), store.has_untraced_damage()), (Ok(None), Ok(true)));
+}

@@ -180,6 +180,14 @@ impl Blockstore {
         Ok(())
     }
 
+    /// Records the damage that is only in memory, because the index has refused it.
+    pub(super) fn record_refused(&self) -> Result<(), BlockError> {
+        if self.has_untraced_damage()? {
+            self.index.set_untraced(true)?;
+        }
+        if lock(&self.suspects).is_empty() { Ok(()) } else { self.note_short_segments() }
+    }
+
     /// Tries to open each segment, so that one with a wrong owner or mode is [reported](Self::unreadable_segment) before it
     /// is needed.
     pub(crate) fn try_segments(&self) -> Result<(), BlockError> {

@@ -128,11 +128,12 @@ impl Blockstore {
     pub fn close(&self) -> Result<(), BlockError> {
         self.sync()?;
         self.retry_unindexed()?;
+        let recorded = self.record_refused();
         self.advance_generations();
         let last = lock(&self.log).sizes().last_key_value().map_or(0, |(number, _)| *number);
         self.advance_checkpoint(last)?;
         self.disks.unlock();
-        Ok(())
+        recorded
     }
 }
 

@@ -184,17 +184,15 @@ impl Integrity {
         }
     }
 
-    /// Records the damage that the datastore has refused.
-    pub(super) async fn keep_recording(self: Arc<Self>) {
-        loop {
-            sleep(&*self.clock, RETRY_AFTER).await;
-            let cids = Vec::from_iter(self.unrecorded.lock().iter().copied());
-            for cids in cids.chunks(PAGE_MAX) {
-                if blocking(|| self.record_damage(cids, NOTICED)).is_err() {
-                    break;
-                }
-                self.unrecorded.lock().retain(|cid| !cids.contains(cid));
+    /// Records the findings that the datastore has refused. Call this regularly, and before the peer stops.
+    pub(crate) fn record_refused(&self) {
+        self.store_findings_again();
+        let cids = Vec::from_iter(self.unrecorded.lock().iter().copied());
+        for cids in cids.chunks(PAGE_MAX) {
+            if blocking(|| self.record_damage(cids, NOTICED)).is_err() {
+                return;
             }
+            self.unrecorded.lock().retain(|cid| !cids.contains(cid));
         }
     }
 

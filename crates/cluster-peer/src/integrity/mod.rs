@@ -118,7 +118,6 @@ impl Integrity {
     pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
         self.start_scrubs(tasks);
         tasks.spawn_until_stopped("tracker-daemon-id", Arc::clone(self).watch_daemon_id());
-        tasks.spawn_until_stopped("tracker-unrecorded", Arc::clone(self).keep_recording());
         self.doubt_unsynced();
         tasks.spawn_until_stopped("tracker-unsynced", Arc::clone(self).watch_unsynced());
         for _ in 0..CHECKS_AT_ONCE {

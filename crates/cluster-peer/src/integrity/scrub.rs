@@ -59,6 +59,8 @@ pub(super) struct Scrub {
     findings: Mutex<u64>,
     /// Whether the daemon has denied a block of a copy. Its connector remembers that only until this peer stops.
     was_denied: AtomicBool,
+    /// Whether the datastore has refused the last note of these two.
+    is_unstored: AtomicBool,
 }
 
 /// What survives a restart, as JSON.
@@ -145,10 +147,17 @@ impl Integrity {
             let mut findings = self.scrub.findings.lock();
             *findings = count(*findings);
             let is_due = *findings > 0 || self.scrub.was_denied.load(Ordering::SeqCst);
-            if let Err(error) = UNTRACED.set(&*self.durable, Some(&is_due)).and_then(|()| self.durable.sync()) {
-                tracing::warn!(%error, "cannot store whether all copies must be checked");
+            let stored = UNTRACED.set(&*self.durable, Some(&is_due)).and_then(|()| self.durable.sync());
+            if let (false, Err(error)) = (self.scrub.is_unstored.swap(stored.is_err(), Ordering::SeqCst), stored) {
+                tracing::warn!(%error, "cannot store whether all copies must be checked: will retry");
             }
         });
+    }
+
+    pub(super) fn store_findings_again(&self) {
+        if self.scrub.is_unstored.load(Ordering::SeqCst) {
+            self.count_findings(|findings| findings);
+        }
     }
 
     /// Whether the pinset names all copies that count.

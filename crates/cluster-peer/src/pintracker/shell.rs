@@ -505,6 +505,7 @@ impl TrackerShell {
         loop {
             sleep(&*self.parts.clock, TICK).await;
             self.driven().has_failed = false;
+            self.integrity.record_refused();
             let mut cancelled = Vec::new();
             self.driven().machine.note_searches(|cid| self.progress.idle(cid), &mut cancelled);
             self.log_store_error(self.carry_out_all(cancelled));
@@ -561,6 +562,7 @@ impl TrackerShell {
         self.tasks.lock().take();
         let aborts = std::mem::take(&mut *self.aborts.lock());
         aborts.values().for_each(CancellationToken::cancel);
+        self.integrity.record_refused();
     }
 }
 

@@ -661,3 +661,22 @@ async fn damage_that_a_full_disk_cannot_record_shows_at_once_and_is_recorded_lat
     assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
     assert!(!tracker.scrub().has_untraced_damage);
 }
+
+#[tokio::test]
+async fn damage_that_a_full_disk_has_refused_is_recorded_when_the_peer_stops() {
+    let (world, is_elsewhere) = holding(1).await;
+    let (tracker, tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    is_elsewhere.store(false, Ordering::SeqCst);
+    world.daemon.corrupt(cid(0));
+    world.store.break_writes(Some(StoreError::Full("no space".into())));
+    tokio::join!(tracker.verify(Vec::new()).expect("supported").collect::<Vec<_>>(), pass(&world, 30));
+
+    world.store.break_writes(None);
+    tracker.shutdown().await;
+    tasks.stop().await;
+
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    assert!(tracker.status(&cid(0)).await.status.error.starts_with(DAMAGED));
+}
