@@ -170,7 +170,7 @@ impl MainCluster {
             }
             tracing::warn!("the content of the trash stays, because {doubt}");
         }
-        // The entry of a shard does not name its root, so a purge cannot hide it. One that other content shares stays by that list.
+        // The entry of a shard does not name its root, so a purge cannot hide it.
         let purged = if is_purging { Arc::clone(&self.purged_parts.lock()) } else { Arc::default() };
         Ok(Arc::clone(&self.feed)
             .removed_cids(move |it| it.pin.kind != PinType::Shard || !purged.contains(&it.pin.cid)))

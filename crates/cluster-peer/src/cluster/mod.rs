@@ -179,7 +179,7 @@ pub struct MainCluster {
     daemon_answers: AtomicBool,
     /// Held during a purge, which must not take the content of the trash with it.
     purging: tokio::sync::Mutex<()>,
-    /// The known blocks of the content of that purge, which include its shards.
+    /// The known blocks of the content of that purge, with those of its shards that the trash does not need.
     purged_parts: Mutex<Arc<BTreeSet<Cid>>>,
     /// Whether it did not answer before that either. Other peers then do not count its copies.
     daemon_is_down: AtomicBool,

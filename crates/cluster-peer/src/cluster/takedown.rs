@@ -11,6 +11,7 @@
 
 use super::MainCluster;
 use crate::census::CALL_TIMEOUT;
+use crate::census::links::Stores;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::component::Takedown;
@@ -20,6 +21,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
+use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType};
@@ -35,6 +37,9 @@ const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust thi
 
 /// The blocks in one call, which a member syncs.
 const SENT_AT_ONCE: usize = 4_096;
+
+/// The lists of shards in one question. The links of an answer are limited.
+const LISTS_AT_ONCE: usize = 16;
 
 #[async_trait]
 impl Takedown for MainCluster {
@@ -91,8 +96,9 @@ impl Takedown for MainCluster {
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
         let known = blocking(|| Remembered::Blocks.get(store, &order.cid))?;
         roots.extend(&known);
-        let shards = self.stored_shards(&lists).await;
-        *self.purged_parts.lock() = Arc::new(&known | &shards);
+        let parts = &known | &self.stored_shards(&lists).await;
+        let parts = self.without_shards_of_trash(parts).await?;
+        *self.purged_parts.lock() = Arc::new(parts);
         self.check_collectable().await?;
         self.let_unpins_finish().await;
         let purged = self.parts.connector.purge(roots).await;
@@ -141,6 +147,29 @@ impl MainCluster {
             _ => Some(root),
         };
         Ok(if requests.is_empty() { vec![root] } else { requests.iter().filter_map(known_as).collect() })
+    }
+
+    /// Leaves out the shards of other content in the trash. Its list can be at another member only. If one does not say, that can be any shard.
+    async fn without_shards_of_trash(&self, mut parts: BTreeSet<Cid>) -> Result<BTreeSet<Cid>, ClusterError> {
+        if !self.has_trash() {
+            return Ok(parts);
+        }
+        let me = self.parts.rpc.me();
+        let others = self.roster.voters().await?.into_iter().filter(|peer| *peer != me);
+        let mut stores = Stores::new(&self.census, [me].into_iter().chain(others));
+        let mut lists = Arc::clone(&self.feed).removed_cids(|removed| removed.pin.kind == PinType::ClusterDag);
+        while let Some(page) = lists.try_next().await? {
+            for lists in page.chunks(LISTS_AT_ONCE) {
+                for answer in stores.ask(lists).await {
+                    match answer {
+                        StoredLinks::Stored(shards) => shards.iter().for_each(|shard| _ = parts.remove(shard)),
+                        StoredLinks::Unknown => return Ok(BTreeSet::new()),
+                        _ => {}
+                    }
+                }
+            }
+        }
+        Ok(parts)
     }
 
     /// The shards in those of these lists that this peer has.

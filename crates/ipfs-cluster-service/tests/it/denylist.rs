@@ -234,6 +234,29 @@ fn proc_a_purge_keeps_the_shards_in_the_trash_also_at_a_peer_that_lacks_their_li
 }
 
 #[test]
+fn proc_a_purge_keeps_a_shard_that_the_trash_shares_by_a_list_at_another_member() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let shared = tree::bytes(1, 524_288);
+    let [purged, trashed] = [2, 3].map(|seed| [shared.clone(), tree::bytes(seed, 100_000)].concat());
+    let add_shards = |at: usize, bytes: &[u8]| {
+        let file = places[at].path().join("file");
+        std::fs::write(&file, bytes).expect("written");
+        let holder = peers[at].ctl(&["id"]).stdout.split(' ').next().expect("an ID").to_owned();
+        let options = ["--wait", "--shard", "--shard-size=300000", "--replication=1", "--allocations", &holder];
+        add(&peers[at], &[&options[..], &[file.to_str().expect("a path")]].concat())
+    };
+    let root = add_shards(0, &trashed);
+    let cid = add_shards(1, &purged);
+    assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &root]).code, 0);
+    until(&peers[1], &["ipfs", "gc", "--local"], |removed| removed.contains("bafk"));
+
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
+
+    assert_eq!(run.code, 3, "{run:?}");
+    assert!(has_bytes(&places[1], &shared[..100]) && !has_bytes(&places[1], &purged[624_188..]));
+}
+
+#[test]
 fn proc_a_purge_of_shards_names_a_member_that_is_down_and_reaches_it_when_it_is_repeated() {
     let (places, mut peers) = cluster(&[&service, &service], |_| {});
     let content = tree::bytes(1, 900_000);
