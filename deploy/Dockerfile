@@ -5,7 +5,7 @@
 # `--build-arg BASE=IMAGE` selects another Debian as the base.
 ARG BASE=debian:bookworm-slim
 
-FROM rust:1-slim-bookworm AS programs
+FROM rust:1.100-slim-bookworm AS programs
 RUN apt-get update && apt-get install -y --no-install-recommends make
 WORKDIR /src
 COPY . .

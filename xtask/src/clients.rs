@@ -13,11 +13,11 @@ const JAVASCRIPT: [&str; 8] = [
     "@helia/verified-fetch@8.0.4",
     "@nftstorage/ipfs-cluster@5.0.1",
     "@ipfs-shipyard/pinning-service-compliance@1.8.1",
-    "playwright-core@1.64.1",
-    "eslint@9.39.5",
-    "@eslint/js@9.39.5",
-    "globals@17.15.1",
-    "typescript@5.9.3",
+    "playwright-core@1.66.1",
+    "eslint@10.17.0",
+    "@eslint/js@10.0.1",
+    "globals@17.16.0",
+    "typescript@7.1.2",
 ];
 
 /// The variable by which tests find the folder.
@@ -104,7 +104,7 @@ fn python(place: &Path) -> Result<()> {
 /// Install scripts are not run: one of them would download a daemon that no test needs.
 fn javascript(place: &Path) -> Result<()> {
     std::fs::create_dir_all(place)?;
-    std::fs::write(place.join("package.json"), "{ \"private\": true }")?;
+    std::fs::write(place.join("package.json"), r#"{ "private": true, "engines": { "node": ">=26" } }"#)?;
     let flags = ["install", "--ignore-scripts", "--omit=dev", "--no-audit", "--no-fund", "--loglevel=error"];
     run(Command::new("npm").args(flags).args(JAVASCRIPT).current_dir(place))
 }

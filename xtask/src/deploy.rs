@@ -15,7 +15,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
     let scripts = run("git", &["ls-files", "*.sh", ".ci/run", "deploy/debian/p*"])?.context("git is missing")?;
     let checks = [
         ("the shell scripts", "shellcheck", scripts.lines().collect()),
-        ("the trials", "ruff", vec!["check", "--no-cache", "deploy/trial"]),
+        ("the trials", "ruff", vec!["check", "--no-cache", "--target-version=py315", "deploy/trial"]),
         ("the scrape configuration", "promtool", vec!["check", "config", "deploy/prometheus/prometheus.yml"]),
         ("the alert rules", "promtool", vec!["test", "rules", "deploy/prometheus/alerts.test.yml"]),
         ("the Helm chart", "helm", vec!["lint", "--strict", "deploy/helm", CHART_VALUES[0]]),

@@ -49,7 +49,7 @@ fn proc_the_javascript_client_adds_pins_queries_and_unpins() {
     let (_peer, url) = peer(home.path());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/nftstorage.mjs");
 
-    let output = node("node").arg(script).arg(client).arg(url).output_in_time().expect("node runs");
+    let output = node().arg(script).arg(client).arg(url).output_in_time().expect("node runs");
 
     assert!(output.status.success() && said(&output).contains("all is well"), "{}", said(&output));
 }
@@ -111,7 +111,7 @@ fn proc_the_pinning_service_is_compliant_for_a_tenant() {
     std::fs::write(&constants, [&text[..start], &told, &text[end..]].concat()).expect("written");
 
     let endpoint = format!("http://127.0.0.1:{port}");
-    let mut command = node("node");
+    let mut command = node();
     command
         .arg(copy.join("dist/src/index.js"))
         .args(["-s", &endpoint, token.trim_start_matches("Bearer ")])
@@ -126,8 +126,8 @@ fn proc_the_pinning_service_is_compliant_for_a_tenant() {
 }
 
 /// At its exit, Node.js can wait for ever for a compiler thread that waits for a garbage collection. So it gets none.
-pub(crate) fn node(program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new(program);
+pub(crate) fn node() -> Command {
+    let mut command = Command::new("node");
     command.arg("--single-threaded");
     command
 }

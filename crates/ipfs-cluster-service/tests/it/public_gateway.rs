@@ -16,9 +16,6 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The variable with the path of a Node.js that is new enough for Helia.
-const NODE: &str = "IPFS_CLUSTER_TEST_NODE";
-
 /// The status of a response; 0 if its body is cut off.
 fn status(peer: &Peer, path: &str, headers: &[&str]) -> u16 {
     let mut curl = Command::new("curl");
@@ -216,9 +213,6 @@ fn proc_a_kubo_finds_the_holder_of_a_pin_with_only_the_gateway_as_its_router() {
 #[test]
 fn proc_helia_fetches_and_verifies_content_with_only_the_gateway_as_its_router() {
     let Some(helia) = installed("js/node_modules/@helia/verified-fetch") else { return };
-    let Some(node) = std::env::var_os(NODE) else {
-        return cluster_testkit::skip(format!("{NODE} does not name a `node` program of version 22 or later"));
-    };
     let Some(machines) = Machines::new().map(Arc::new) else { return };
     machines.add("alone", "10.0.0.1");
     let place = Place::new(&[], "10.0.0.1").on(&machines, "alone");
@@ -226,7 +220,7 @@ fn proc_helia_fetches_and_verifies_content_with_only_the_gateway_as_its_router()
     let peer = place.start();
     let (site, _) = add_site(&peer, &place);
 
-    let mut node = crate::clients::node(node);
+    let mut node = crate::clients::node();
     node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/helia.mjs")).arg(helia);
     node.args(["http://127.0.0.1:8080", &format!("ipfs://{site}/page/index.html")]);
     let read = machines.on("alone", &node).output_in_time().expect("node runs");

@@ -63,7 +63,7 @@ fn browser(script: &str) -> Option<Command> {
         cluster_testkit::skip("chromium is not installed");
         return None;
     };
-    let mut command = crate::clients::node("node");
+    let mut command = crate::clients::node();
     command.arg(format!("{}/tests/data/clients/{script}", env!("CARGO_MANIFEST_DIR"))).args([playwright, chromium]);
     Some(command)
 }
