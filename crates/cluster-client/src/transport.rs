@@ -172,7 +172,7 @@ async fn over<I: Read + Write + Send + Unpin + 'static>(
 
 /// A TLS configuration that accepts any certificate. It is used only if the user asks for it.
 fn unchecked() -> rustls::ClientConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect("the TLS provider supports the default protocol versions")

@@ -224,7 +224,6 @@ impl TaskScope {
     }
 
     /// Returns a future that ends with the task, or when the scope is stopped.
-    #[must_use]
     pub fn until_stopped(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         Box::pin(self.token.clone().run_until_cancelled_owned(task).map(drop))
     }

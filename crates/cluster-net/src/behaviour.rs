@@ -1,5 +1,7 @@
 //! The behaviours that the swarm consists of.
 
+#![expect(unreachable_code, reason = "the derived behaviour passes on events of parts that have none")]
+
 use crate::addresses::{self, SharedBook};
 use crate::dht;
 use crate::options::Options;

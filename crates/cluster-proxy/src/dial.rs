@@ -101,7 +101,7 @@ impl Service<Uri> for Dialer {
 mod tests {
     use super::*;
     use cluster_transport::web_tls_trusting;
-    use rcgen::CertifiedKey;
+    use rcgen::{CertifiedKey, KeyPair};
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     use rustls::{ServerConfig, crypto};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -121,10 +121,10 @@ mod tests {
     }
 
     /// Starts a daemon behind TLS, which sends `hello`. Returns its address and its certificate.
-    async fn daemon(host: &str) -> (Multiaddr, CertifiedKey) {
+    async fn daemon(host: &str) -> (Multiaddr, CertifiedKey<KeyPair>) {
         let made = rcgen::generate_simple_self_signed([host.to_owned()]).expect("a certificate");
-        let key = PrivateKeyDer::Pkcs8(made.key_pair.serialize_der().into());
-        let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto::aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_no_client_auth()

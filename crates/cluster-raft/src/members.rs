@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberError {
     #[error("cannot add {0}: it cannot be reached: {1}")]
-    Unreachable(Member, AskError),
+    Unreachable(Member, Box<AskError>),
     #[error(
         "cannot add {peer}: it is a member of another cluster ({members}). To move it here: run \
          ipfs-cluster-service state cleanup on that peer, then start it with daemon --bootstrap and the address \
@@ -130,7 +130,7 @@ impl Members {
             Ok(Answer::Done) => Ok(()),
             Ok(Answer::Refused(reason)) => Err(MemberError::Engine(format!("{member}: {reason}"))),
             Ok(_) => Err(MemberError::Engine(format!("{member} sent an unexpected response"))),
-            Err(error) => Err(MemberError::Unreachable(member, error)),
+            Err(error) => Err(MemberError::Unreachable(member, Box::new(error))),
         }
     }
 
@@ -163,7 +163,7 @@ impl Members {
             Ok(Answer::Refused(reason)) => Err(MemberError::Engine(format!("{member}: {reason}"))),
             Ok(_) => Err(MemberError::Engine(format!("{member} sent an unexpected response"))),
             Err(error @ AskError::Other { .. }) => Err(MemberError::Other(error)),
-            Err(error) => Err(MemberError::Unreachable(member, error)),
+            Err(error) => Err(MemberError::Unreachable(member, Box::new(error))),
         }
     }
 

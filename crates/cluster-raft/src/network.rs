@@ -139,6 +139,7 @@ impl Link {
         NetworkError::new(&Odd(self.target, text))
     }
 
+    #[expect(clippy::result_large_err, reason = "the engine takes this type")]
     async fn send_snapshot(
         &self,
         vote: Vote<Member>,
@@ -180,6 +181,7 @@ impl Link {
 
     /// Sends a piece, and repeats it until it is answered. So the pieces that the member already has are not lost when
     /// a message is.
+    #[expect(clippy::result_large_err, reason = "the engine takes this type")]
     async fn send_piece(
         &self,
         file: &SnapshotFile,

@@ -1,7 +1,7 @@
 //! A web server with a certificate that a client trusts only if `SSL_CERT_FILE` lists the authority that signed it.
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
-use rustls::crypto::ring;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::io::{Read, Write};
@@ -41,18 +41,18 @@ pub fn with_trusted_server(test: &str, ask: impl FnOnce(SocketAddr)) {
 /// Returns the configuration of a server at 127.0.0.1, and the certificate of the authority that signed the server's
 /// one.
 fn vouched_for() -> (ServerConfig, String) {
-    let keys = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+    let [signing, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "an authority of tests");
-    let authority = authority.self_signed(&keys[0]).expect("a certificate");
+    let authority = CertifiedIssuer::self_signed(authority, signing).expect("a certificate");
     let server = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
-    let server = server.signed_by(&keys[1], &authority, &keys[0]).expect("a certificate");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let server = server.signed_by(&key, &authority).expect("a certificate");
+    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("the provider supports them")
         .with_no_client_auth()
-        .with_single_cert(vec![server.der().clone()], PrivateKeyDer::Pkcs8(keys[1].serialize_der().into()))
+        .with_single_cert(vec![server.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))
         .expect("they belong together");
     (config, authority.pem())
 }

@@ -211,7 +211,8 @@ pub(crate) mod tests {
                     None => answer.metadata.response_code = ResponseCode::NXDomain,
                     Some(texts) => {
                         for text in texts {
-                            let record = RData::TXT(TXT::new(vec![text.clone()]));
+                            let record =
+                                RData::TXT(TXT::try_new(std::iter::once(text.as_bytes())).expect("a short text"));
                             answer.add_answer(Record::from_rdata(name.clone(), 60, record));
                         }
                     }

@@ -4,6 +4,8 @@
 //! [`Caller`] opens streams, for programs that are not peers. [`Callee`] accepts them, for servers that are reached
 //! over libp2p but are not peers of a cluster.
 
+#![expect(unreachable_code, reason = "the derived behaviour passes on events of parts that have none")]
+
 mod callee;
 mod caller;
 

@@ -147,7 +147,7 @@ impl Proxies {
         // The matcher ends the login at the first `@`, but a password can contain one.
         let value = value.replacen('@', "%40", value.matches('@').count().saturating_sub(1));
         let url = if value.contains("://") { value } else { format!("http://{value}") };
-        let proxy = Matcher::builder().all(url).build().intercept(server);
+        let proxy = Matcher::builder().all(url).build_lossy().intercept(server);
         match proxy.filter(|proxy| matches!(proxy.uri().scheme_str(), Some("http" | "https"))) {
             None => Err(format!("{name} is not an http:// or https:// URL (correct it, or list the host in NO_PROXY)")),
             proxy => Ok(proxy),
@@ -164,7 +164,7 @@ impl Proxies {
             .filter(|entry| !entry.strip_prefix('.').is_some_and(|domain| domain.eq_ignore_ascii_case(host)))
             .collect();
         entries.contains(&"*")
-            || Matcher::builder().all("any").no(entries.join(",")).build().intercept(server).is_none()
+            || Matcher::builder().all("any").no(entries.join(",")).build_lossy().intercept(server).is_none()
     }
 }
 
@@ -313,7 +313,7 @@ mod tests {
     /// The header for the user `me` with the password `p@ss`.
     const LOGIN: &str = "Basic bWU6cEBzcw==";
 
-    static CERTIFICATE: LazyLock<rcgen::CertifiedKey> =
+    static CERTIFICATE: LazyLock<rcgen::CertifiedKey<rcgen::KeyPair>> =
         LazyLock::new(|| rcgen::generate_simple_self_signed(["server.invalid".to_owned()]).expect("a certificate"));
 
     fn proxies(variables: &[(&str, &str)]) -> Proxies {
@@ -396,8 +396,8 @@ mod tests {
             let (mut stream, _) = listener.accept().expect("a client");
             let mut heard = answer(&mut stream, status);
             if heard[0].starts_with("CONNECT") && status == "200 OK" {
-                let key = PrivateKeyDer::Pkcs8(CERTIFICATE.key_pair.serialize_der().into());
-                let provider = Arc::new(rustls::crypto::ring::default_provider());
+                let key = PrivateKeyDer::Pkcs8(CERTIFICATE.signing_key.serialize_der().into());
+                let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
                 let config =
                     rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
                 let config = config.unwrap().with_no_client_auth();

@@ -98,6 +98,12 @@ mod tests {
     const CID_OF_KUBO: &str = "bafyreih5xlofm75sa3ux26ujwh4prjs7zztagi4vnqdco6tmiayyoagqpm";
 
     #[test]
+    fn keys_in_any_order_and_numbers_that_are_longer_than_needed_are_read() {
+        let sloppy = [0xa2, 0x61, b'b', 0x19, 0, 1, 0x78, 1, b'a', 0x18, 2];
+        assert_eq!(json_of_cbor(&sloppy), Ok(br#"{"a":2,"b":1}"#.to_vec()));
+    }
+
+    #[test]
     fn converted_data_matches_kubo() {
         let json = br#"{"to":{"/":"bafkreicqr267qanuuq4klr2am4ejgaecopfx4244u4kwiyukz2bemffrby"},"a":[1,null,"x"]}"#;
         let cbor = cbor_of_json(json).expect("dag-json");

@@ -291,7 +291,7 @@ fn mtime(bytes: &[u8]) -> Option<(i64, u32)> {
             _ => {}
         }
     }
-    Some((seconds?, nanos)).filter(|_| nanos < 1_000_000_000)
+    (nanos < 1_000_000_000).then_some((seconds?, nanos))
 }
 
 fn link(bytes: &[u8], read_cid: ReadCid<'_>) -> Result<Link, NotDagPb> {

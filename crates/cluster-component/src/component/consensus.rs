@@ -33,7 +33,6 @@ impl PinsetChange {
 
     /// A stream of the changes that are published from now on. A reader that is too slow gets a
     /// [`Resync`](Self::Resync) for those that it missed.
-    #[must_use]
     pub fn follow(told: &broadcast::Sender<Self>) -> BoxStream<'static, Self> {
         futures::stream::unfold(told.subscribe(), |mut changes| async move {
             match changes.recv().await {

@@ -59,13 +59,11 @@ impl GcRootsPort {
     }
 
     /// See [`GcRoots::roots`].
-    #[must_use]
     pub fn roots(&self) -> PageStream<Cid, ConnectorError> {
         self.roots_without(BTreeSet::new())
     }
 
     /// See [`GcRoots::roots_without`].
-    #[must_use]
     pub fn roots_without(&self, given_up: BTreeSet<Cid>) -> PageStream<Cid, ConnectorError> {
         let roots = self.bound().map(|roots| roots.roots_without(given_up));
         stream::iter([roots]).try_flatten().map_err(not_collected).boxed()

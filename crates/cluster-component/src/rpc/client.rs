@@ -393,7 +393,7 @@ impl Rpc {
     /// The components of `target`, if they are in this process.
     async fn at(&self, target: Target, method: MethodInfo) -> Result<At, RpcError> {
         if let Some(owner) = self.tenant() {
-            let local = Some(self.local()?).filter(|_| target == Target::Local).ok_or_else(not_for_tenants)?;
+            let local = (target == Target::Local).then_some(self.local()?).ok_or_else(not_for_tenants)?;
             let tenant = Arc::clone(&local.accounts).tenant(owner.clone());
             return Ok(At::Tenant(local, tenant));
         }

@@ -227,7 +227,7 @@ impl<'a> Item<'a> {
             (DELETE, _) => Ok(None),
             (PUT, UNCOMPRESSED) => Ok(Some(self.stored.into())),
             (PUT, LZ4) if self.value_bytes / LZ4_RATIO_MAX <= self.stored.len() => {
-                let value = lz4_flex::decompress(self.stored, self.value_bytes).ok();
+                let value = lz4_flex::block::decompress(self.stored, self.value_bytes).ok();
                 Ok(Some(value.filter(|value| value.len() == self.value_bytes).ok_or_else(invalid)?.into()))
             }
             _ => Err(invalid()),

@@ -187,7 +187,7 @@ impl Rules {
         let hashed = folders.filter(|verdict| !verdict.allows).chain(self.hashed_rules(root, names));
         let verdict = plain.map(|rule| &rule.verdict).chain(hashed).max().copied()?;
         let is_common = |cid| COMMON_BLOCKS.iter().any(|block| dag::hash::verify(cid, block));
-        Some(verdict).filter(|_| !matches!(root, Root::Content(cid) if is_common(cid)))
+        (!matches!(root, Root::Content(cid) if is_common(cid))).then_some(verdict)
     }
 
     fn hashed_rules(&self, root: &Root, names: &str) -> Vec<&Verdict> {

@@ -1,6 +1,8 @@
 //! The protocols of the swarm (identify, ping, bitswap streams, the DHT, and those for getting through routers), and
 //! its limits on connections.
 
+#![expect(unreachable_code, reason = "the derived behaviour passes on events of parts that have none")]
+
 use super::Shared;
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};

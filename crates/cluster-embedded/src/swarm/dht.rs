@@ -107,7 +107,7 @@ pub(super) fn to_note(told: &[Multiaddr], connected_at: &Multiaddr, dialed: bool
     // A DNS name is left out, because it may refer to a more local address. A peer that has dialed this node has
     // usually done so from the port at which it listens, so that address counts if the peer announces it.
     let others = told.iter().filter(|address| !(is_named(address) || dialed && **address == at));
-    Some(&at).filter(|_| dialed).into_iter().chain(others).filter(fits).take(ADDRESSES_MAX).cloned().collect()
+    dialed.then_some(&at).into_iter().chain(others).filter(fits).take(ADDRESSES_MAX).cloned().collect()
 }
 
 /// The running queries of one table.

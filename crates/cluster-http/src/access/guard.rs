@@ -128,7 +128,6 @@ impl Guard {
     }
 
     /// Whether this peer is still receiving the users and the settings that it has missed before its start.
-    #[must_use]
     pub fn lacks_records(&self) -> BoxFuture<'_, bool> {
         Box::pin(async { self.users.standing().await.is_ok_and(|standing| standing.lacks_records) })
     }

@@ -50,7 +50,6 @@ impl Streams {
 
     /// Serves a stream that `peer` has opened, to its end. While the server does not run, the stream is dropped, which
     /// resets it.
-    #[must_use]
     pub fn serve(&self, peer: PeerId, stream: Duplex) -> BoxFuture<'static, ()> {
         match self.0.serve.get() {
             Some(serve) => serve(peer, stream),

@@ -124,7 +124,7 @@ fn read(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, TlsError> {
         .collect::<Result<_, _>>()
         .map_err(|e| of_file(certificate, &e))?;
     let private = PrivateKeyDer::from_pem_slice(&private).map_err(|e| of_file(key, &e))?;
-    let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(crypto::aws_lc_rs::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| TlsError(e.to_string()))?;
     let config =
         builder.with_no_client_auth().with_single_cert(chain, private).map_err(|e| of_file(certificate, &e))?;
@@ -194,14 +194,14 @@ mod tests {
     fn renew(folder: &Path) -> CertificateDer<'static> {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
         std::fs::write(folder.join("cert.pem"), made.cert.pem()).expect("written");
-        std::fs::write(folder.join("key.pem"), made.key_pair.serialize_pem()).expect("written");
+        std::fs::write(folder.join("key.pem"), made.signing_key.serialize_pem()).expect("written");
         made.cert.der().clone()
     }
 
     async fn get(address: &str, trusted: &CertificateDer<'static>) -> io::Result<String> {
         let mut roots = RootCertStore::empty();
         roots.add(trusted.clone()).expect("a certificate");
-        let config = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(crypto::aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_root_certificates(roots)

@@ -3,7 +3,7 @@
 use cluster_types::Cid;
 use dag::hash::{HashFunction, Naming};
 use ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
-use sha3::digest::ExtendableOutput;
+use shake::digest::ExtendableOutput;
 
 /// Whether bytes match their CID, whose hash can be shortened. `None` if the function is not known.
 pub(super) fn matches(cid: &Cid, data: &[u8]) -> Option<bool> {
@@ -15,7 +15,7 @@ pub(super) fn matches(cid: &Cid, data: &[u8]) -> Option<bool> {
     // The codes of BLAKE2 count the bytes of its output.
     match cid.hash().code() {
         0x11 => hash = ring::digest::digest(&SHA1_FOR_LEGACY_USE_ONLY, data).as_ref().into(),
-        0x19 => sha3::Shake256::digest_xof(data, &mut hash),
+        0x19 => shake::Shake256::digest_xof(data, &mut hash),
         0x1e => blake3::Hasher::new().update(data).finalize_xof().fill(&mut hash),
         code @ 0xb201..=0xb240 => {
             hash = blake2b_simd::Params::new().hash_length(code as usize - 0xb200).hash(data).as_bytes().into()

@@ -146,7 +146,7 @@ fn installing_a_snapshot_is_atomic_across_a_crash() {
         let writes_left = Arc::new(AtomicU64::new(u64::MAX));
         let left = Arc::clone(&writes_left);
         let failing = Arc::new(WatchedStore::new(Arc::clone(&memory), move |access| {
-            let counted = left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            let counted = left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub((access == Access::Write).into())
             });
             counted.map(drop).map_err(|_| StoreError::Io("the power failed".into()))

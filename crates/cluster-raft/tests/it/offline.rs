@@ -92,8 +92,8 @@ async fn members_that_import_the_same_pinset_form_one_cluster() {
     for kind in [Kind::Disk, Kind::Memory] {
         let mut world = World::new(61, 3, kind);
         let members: BTreeSet<_> = (1..=3).map(peer).collect();
-        for at in 0..3 {
-            let store: Arc<dyn Datastore> = world.peers[at].store.clone();
+        for peer in &world.peers {
+            let store: Arc<dyn Datastore> = peer.store.clone();
             let state = state_of(&store, kind);
             assert_eq!(offline::import(&store, &state, &members, &mut pins(0..40)).expect("imported"), 40);
         }

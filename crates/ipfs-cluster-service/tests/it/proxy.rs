@@ -640,7 +640,7 @@ fn proc_the_proxy_serves_tls() {
     crate::embedded::init(home.path());
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let file = home.path().join("both.pem");
-    std::fs::write(&file, made.cert.pem() + &made.key_pair.serialize_pem()).expect("written");
+    std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).expect("written");
     let port = crate::peer::free_port();
     let mut program = crate::peer::service();
     program.envs(["CERT", "KEY"].map(|part| (format!("CLUSTER_IPFSPROXY_SSL{part}FILE"), "both.pem")));

@@ -46,7 +46,7 @@ impl Zone {
     /// Returns a key in this zone, in the form of a peer ID, which some servers require. `None` if that takes too long.
     pub(super) fn key(self) -> Option<Vec<u8>> {
         let keys = (0_u64..).map(|number| [&[0x12, 32], &[0; 24][..], &number.to_be_bytes()].concat());
-        Some(keys).filter(|_| self.bits <= GUESSED_BITS_MAX)?.find(|key| self.contains(place(key)))
+        (self.bits <= GUESSED_BITS_MAX).then_some(keys)?.find(|key| self.contains(place(key)))
     }
 }
 

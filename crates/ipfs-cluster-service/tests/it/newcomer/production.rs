@@ -72,7 +72,7 @@ fn proc_the_production_guide_takes_twelve_steps_and_its_cluster_outlives_a_machi
     };
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let mut operator =
-        Operator { certificate: made.cert.pem() + &made.key_pair.serialize_pem(), ..Operator::default() };
+        Operator { certificate: made.cert.pem() + &made.signing_key.serialize_pem(), ..Operator::default() };
 
     steps.iter().for_each(|step| operator.take(&hosts, step));
     join(&mut operator, "m3");
