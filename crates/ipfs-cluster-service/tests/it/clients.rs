@@ -128,6 +128,6 @@ fn proc_the_pinning_service_is_compliant_for_a_tenant() {
 /// At its exit, Node.js can wait for ever for a compiler thread that waits for a garbage collection. So it gets none.
 pub(crate) fn node() -> Command {
     let mut command = Command::new("node");
-    command.arg("--single-threaded");
+    command.arg("--single-threaded").env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command
 }
