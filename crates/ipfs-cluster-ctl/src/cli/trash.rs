@@ -30,9 +30,9 @@ pub(crate) struct Trash {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("choice").args(["cids", "user", "since", "until", "all"]).multiple(true).required(true))]
 pub(crate) struct Restore {
-    /// CIDs to restore
+    /// CIDs to restore, or names that only one removed pin has
     #[arg(value_name = "CID")]
-    pub(crate) cids: Vec<Cid>,
+    pub(crate) cids: Vec<String>,
     #[command(flatten)]
     pub(crate) removals: Removals,
     /// Restore the whole trash, including expired pins

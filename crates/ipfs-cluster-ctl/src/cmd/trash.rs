@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::format::{human, json};
 use cluster_cli::terminal::harmless;
 use cluster_types::Cid;
-use cluster_types::trash::{Remains, Restored};
+use cluster_types::trash::{Remains, Removed, Restored};
 use futures::TryStreamExt;
 use std::collections::BTreeSet;
 
@@ -21,8 +21,10 @@ pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Fail
     let mut unknown = 0;
     let verb = if args.dry_run { "would be restored" } else { "restored" };
     let summarize = |done, failed: u64| eprintln!("{} {verb}, {failed} failed", human::count(done, "pin"));
-    let cids: BTreeSet<_> =
-        if args.cids.is_empty() { [None].into() } else { args.cids.into_iter().map(Some).collect() };
+    let mut cids = BTreeSet::from_iter(args.cids.is_empty().then_some(None));
+    for text in &args.cids {
+        cids.insert(Some(find(context, &args.removals, text).await?));
+    }
     for cid in cids {
         let mut parameters = parameters(&args.removals, cid);
         parameters.push(("all".into(), args.all.to_string()));
@@ -54,6 +56,27 @@ pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Fail
         eprintln!("The content of {pins} is gone. Add it again, unless the peers can fetch it from the IPFS network.");
     }
     if failed + gone == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
+}
+
+/// A text that is a CID never counts as a name.
+async fn find(context: &Context, removals: &Removals, text: &str) -> Result<Cid, Failure> {
+    if let Ok(cid) = text.parse() {
+        return Ok(cid);
+    }
+    let (mut trash, mut cids) = (context.client.trash(&parameters(removals, None)).await?, BTreeSet::new());
+    while let Some(Removed { pin, .. }) = trash.try_next().await? {
+        cids.extend((!text.is_empty() && pin.options.name == text).then_some(pin.cid));
+    }
+    let reason = match (cids.pop_first(), cids.first()) {
+        (Some(cid), None) => return Ok(cid),
+        (Some(one), Some(other)) => {
+            format!("{text:?} can mean {one} or {other}: give one of the CIDs that `pin trash` shows")
+        }
+        (None, _) => {
+            format!("{text:?} is neither a CID nor the name of a pin in the trash of this peer: see `pin trash`")
+        }
+    };
+    Err(Failure::local("looking for the pin", reason))
 }
 
 fn parameters(args: &Removals, cid: Option<Cid>) -> Vec<(String, String)> {

@@ -100,4 +100,8 @@ fn proc_a_name_stands_for_its_pin_only_if_it_is_unique_and_no_cid() {
         assert!(other.code == 1 && exact.code == 0 && !exact.stdout.contains(&second), "{other:?} {exact:?}");
     }
     assert!(run("pin ls").stdout.starts_with(&second));
+    assert_eq!(["dem", "demo"].map(|name| run(&format!("pin restore {name}")).code), [1, 0]);
+    run(&format!("pin set --name demo {second}"));
+    assert!([&first, &second].map(|cid| run(&format!("pin rm {cid}")).code) == [0; 2]);
+    assert!(run("pin restore demo").stderr.contains("can mean") && run("pin ls").stdout.is_empty());
 }
