@@ -1,10 +1,11 @@
 //! What a cluster does with content that it must not serve.
 
+use crate::PageStream;
 use crate::errors::ClusterError;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::Cid;
 use cluster_types::purge::{PurgeOrder, Purged};
+use cluster_types::{Cid, Pin};
 
 /// The handling of such content at all members.
 #[async_trait]
@@ -20,6 +21,9 @@ pub trait Takedown: Send + Sync + 'static {
 
     /// Adds to those, for the next purge.
     async fn add_purged_blocks(&self, content: Cid, blocks: Vec<Cid>) -> Result<(), ClusterError>;
+
+    /// The pins in this peer's trash, with the parts of sharded content.
+    fn whole_trash(&self) -> PageStream<Pin, ClusterError>;
 
     /// A denied block, from a member that drains. Its pins move with all their blocks, because a rule can be a mistake.
     async fn take_over_block(&self, cid: Cid) -> Option<Bytes>;

@@ -315,6 +315,8 @@ rpc_table! {
         Trusted stream PurgedBlocks (CidOf) -> CidOf = |c, content| purged_blocks(Arc::clone(&c.takedown), content);
         /// Adds to those.
         Trusted unary AddPurgedBlocks ((CidOf, Vec<CidOf>)) -> () = |c, (content, blocks)| c.takedown.add_purged_blocks(content, blocks);
+        /// What a purge at another member must spare.
+        Trusted stream WholeTrash (()) -> PinOf = |c, ()| c.takedown.whole_trash();
         /// The values that this peer uses, once it has the changes of that one.
         Trusted unary UsedSettings (PeerId) -> UsedValues = |c, asker| c.settings.used_settings(asker);
         /// The peers that this one is removing, and that cannot drain themselves. The reference does not have it.

@@ -114,6 +114,7 @@ fn method_policies_match_the_reference() {
         "Cluster.PurgeLocal",
         "Cluster.PurgedBlocks",
         "Cluster.AddPurgedBlocks",
+        "Cluster.WholeTrash",
         "Jobs.Own",
         "Jobs.CancelOwn",
     ];

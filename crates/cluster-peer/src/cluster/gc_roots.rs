@@ -147,15 +147,17 @@ impl MainCluster {
         Ok(lists.try_flatten().boxed())
     }
 
-    /// The trash, if there is a doubt about what is needed, or an unproven member. A purge keeps it in any case.
+    /// The trash, if there is a doubt about what is needed, or an unproven member. A purge keeps it in any case, and that of the other members.
     async fn trash_to_keep(
         &self,
         doubt: Option<String>,
         unproven: Option<PeerId>,
     ) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
         let is_purging = self.purging.try_lock().is_err();
+        let sparing = if is_purging { Arc::clone(&self.sparing.lock()) } else { Arc::default() };
+        let of_members = stream::iter([Ok(sparing.roots())]);
         if !self.has_trash() {
-            return Ok(stream::empty().boxed());
+            return Ok(of_members.boxed());
         }
         if doubt.is_none() && !is_purging {
             // A removed pin can share blocks with a copy that is being checked. No pin is known to need them, so a gap in the trash
@@ -170,10 +172,7 @@ impl MainCluster {
             }
             tracing::warn!("the content of the trash stays, because {doubt}");
         }
-        // The entry of a shard does not name its root, so a purge cannot hide it.
-        let purged = if is_purging { Arc::clone(&self.purged_parts.lock()) } else { Arc::default() };
-        Ok(Arc::clone(&self.feed)
-            .removed_cids(move |it| it.pin.kind != PinType::Shard || !purged.contains(&it.pin.cid)))
+        Ok(Arc::clone(&self.feed).removed_cids(move |it| sparing.spares(&it.pin)).chain(of_members).boxed())
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.

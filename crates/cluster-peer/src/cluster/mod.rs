@@ -52,6 +52,7 @@ mod settings;
 mod sharded;
 mod sizes;
 mod source;
+mod sparing;
 mod standing;
 mod status;
 mod successor;
@@ -91,7 +92,7 @@ use cluster_component::trace::Tracer;
 use cluster_core::pinset::arrival::Arrival;
 use cluster_core::pinset::overlaps::Overlaps;
 use cluster_types::store::Datastore;
-use cluster_types::{Alert, Cid, PeerId};
+use cluster_types::{Alert, PeerId};
 use parking_lot::Mutex;
 use replacing::Replaced;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -179,8 +180,8 @@ pub struct MainCluster {
     daemon_answers: AtomicBool,
     /// Held during a purge, which must not take the content of the trash with it.
     purging: tokio::sync::Mutex<()>,
-    /// The known blocks of the content of that purge, with those of its shards that the trash does not need.
-    purged_parts: Mutex<Arc<BTreeSet<Cid>>>,
+    /// What that purge spares of the trash.
+    sparing: Mutex<Arc<sparing::Sparing>>,
     /// Whether it did not answer before that either. Other peers then do not count its copies.
     daemon_is_down: AtomicBool,
     /// Whether this peer is no longer a member: it was removed, or it left.
@@ -274,7 +275,7 @@ impl MainCluster {
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             purging: tokio::sync::Mutex::default(),
-            purged_parts: Mutex::default(),
+            sparing: Mutex::default(),
             daemon_answers: AtomicBool::new(false),
             daemon_is_down: AtomicBool::new(false),
             removed,

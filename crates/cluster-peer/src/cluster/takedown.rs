@@ -11,9 +11,9 @@
 
 use super::MainCluster;
 use crate::census::CALL_TIMEOUT;
-use crate::census::links::Stores;
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_component::PageStream;
 use cluster_component::component::Takedown;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
@@ -21,12 +21,11 @@ use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
-use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::{PurgeOrder, Purged};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType};
-use futures::TryStreamExt;
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -37,9 +36,6 @@ const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust thi
 
 /// The blocks in one call, which a member syncs.
 const SENT_AT_ONCE: usize = 4_096;
-
-/// The lists of shards in one question. The links of an answer are limited.
-const LISTS_AT_ONCE: usize = 16;
 
 #[async_trait]
 impl Takedown for MainCluster {
@@ -94,23 +90,28 @@ impl Takedown for MainCluster {
         let mut batch = Batch::new();
         self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
+        let trash = self.trash_of_members(order.cid).await?;
+        let lists = self.remember_lists(order.cid, &lists | &trash.purged_lists).await?;
         let known = blocking(|| Remembered::Blocks.get(store, &order.cid))?;
-        roots.extend(&known);
+        roots.extend(lists.iter().chain(&known));
         let parts = &known | &self.stored_shards(&lists).await;
-        let parts = self.without_shards_of_trash(parts).await?;
-        *self.purged_parts.lock() = Arc::new(parts);
+        *self.sparing.lock() = Arc::new(self.sparing_of(trash, order.cid, parts).await?);
         self.check_collectable().await?;
         self.let_unpins_finish().await;
         let purged = self.parts.connector.purge(roots).await;
-        *self.purged_parts.lock() = Arc::default();
+        *self.sparing.lock() = Arc::default();
         let mut purged = purged?;
         let found = std::mem::take(&mut purged.found);
         blocking(|| Remembered::Blocks.add(store, &order.cid, found.iter().filter(|cid| !known.contains(cid))))?;
-        for root in std::mem::take(&mut purged.kept_by).into_iter().filter(|root| root.hash() != order.cid.hash()) {
+        for root in std::mem::take(&mut purged.kept_by) {
             purged.kept_by.extend(self.pins_with(root).await?);
         }
         purged.kept_by = purged.kept_by.into_iter().take(Purged::KEEPERS_MAX).collect();
         Ok(purged)
+    }
+
+    fn whole_trash(&self) -> PageStream<Pin, ClusterError> {
+        if self.has_trash() { Arc::clone(&self.feed).removed_pins() } else { stream::empty().boxed() }
     }
 
     async fn take_over_block(&self, cid: Cid) -> Option<Bytes> {
@@ -147,29 +148,6 @@ impl MainCluster {
             _ => Some(root),
         };
         Ok(if requests.is_empty() { vec![root] } else { requests.iter().filter_map(known_as).collect() })
-    }
-
-    /// Leaves out the shards of other content in the trash. Its list can be at another member only. If one does not say, that can be any shard.
-    async fn without_shards_of_trash(&self, mut parts: BTreeSet<Cid>) -> Result<BTreeSet<Cid>, ClusterError> {
-        if !self.has_trash() {
-            return Ok(parts);
-        }
-        let me = self.parts.rpc.me();
-        let others = self.roster.voters().await?.into_iter().filter(|peer| *peer != me);
-        let mut stores = Stores::new(&self.census, [me].into_iter().chain(others));
-        let mut lists = Arc::clone(&self.feed).removed_cids(|removed| removed.pin.kind == PinType::ClusterDag);
-        while let Some(page) = lists.try_next().await? {
-            for lists in page.chunks(LISTS_AT_ONCE) {
-                for answer in stores.ask(lists).await {
-                    match answer {
-                        StoredLinks::Stored(shards) => shards.iter().for_each(|shard| _ = parts.remove(shard)),
-                        StoredLinks::Unknown => return Ok(BTreeSet::new()),
-                        _ => {}
-                    }
-                }
-            }
-        }
-        Ok(parts)
     }
 
     /// The shards in those of these lists that this peer has.

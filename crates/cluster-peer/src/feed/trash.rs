@@ -90,6 +90,11 @@ impl Feed {
         pages.and_then(choose).boxed()
     }
 
+    /// The pins of all entries, with the parts of sharded content.
+    pub(crate) fn removed_pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
+        self.entries(TrashQuery::default()).map_ok(|page| page.into_iter().map(|it| it.pin).collect()).boxed()
+    }
+
     fn entries(self: Arc<Self>, query: TrashQuery) -> PageStream<Removed, ClusterError> {
         let pages = stream::try_unfold((self, query), |(this, mut query)| async move {
             if query.before.is_none() {

@@ -256,6 +256,50 @@ fn proc_a_purge_keeps_a_shard_that_the_trash_shares_by_a_list_at_another_member(
     assert!(has_bytes(&places[1], &shared[..100]) && !has_bytes(&places[1], &purged[624_188..]));
 }
 
+/// A machine is replaced after a removal. The new one gets the blocks of the removed file with another that begins alike.
+#[test]
+fn proc_a_purge_spares_what_a_new_member_has_got_of_a_trash_that_it_lacks() {
+    let (mut places, mut peers) = cluster(&[&service], |_| {});
+    let content = tree::bytes(1, 300_000);
+    let [cid, trashed] = [&content[..], &content[..262_144]].map(|it| add_at(&peers[0], &places, it));
+    assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &trashed]).code, 0);
+    let place = Place::made_by(service(), &["--embedded"], "127.0.0.1");
+    place.configure(&[places[0].address.clone()], |_| {});
+    peers.push(place.start());
+    places.push(place);
+    until(&peers[1], &["pin", "ls"], |pins| pins.contains(&cid));
+    assert_eq!(peers[0].ctl(&["pin", "add", "--replication=-1", "--wait", &cid]).code, 0);
+    until(&peers[1], &["status", &cid], |status| status.matches("PINNED").count() == 2);
+    assert!(!peers[1].ctl(&["pin", "trash"]).stdout.contains(&trashed));
+
+    let run = peers[1].ctl(&["deny", "purge", &cid]);
+
+    let line = format!("2 deleted, 1 kept\n    > kept for {trashed}\n");
+    assert_eq!((run.code, run.stdout.matches(&line).count()), (3, 2), "{run:?}");
+    peers[0].stop();
+    let run = peers[1].ctl(&["deny", "purge", &cid]);
+    assert!(run.code == 3 && run.stdout.contains("does not list its trash"), "{run:?}");
+    assert!(has_bytes(&places[1], &content[..100]) && !has_bytes(&places[1], &content[299_900..]));
+}
+
+#[test]
+fn proc_a_purge_deletes_content_that_was_sharded_in_two_ways() {
+    let (places, peers) = cluster(&[&service], |_| {});
+    let content = tree::bytes(1, 900_000);
+    let file = places[0].path().join("file");
+    std::fs::write(&file, &content).expect("written");
+    let [cid, _] = ["--shard-size=300000", "--shard-size=600000"].map(|size| {
+        let cid = add(&peers[0], &["--wait", "--shard", size, "--replication=1", file.to_str().expect("a path")]);
+        assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &cid]).code, 0);
+        cid
+    });
+
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
+
+    assert_eq!(run.code, 0, "{run:?}");
+    assert!(content.chunks(262_144).all(|chunk| !has_bytes(&places[0], &chunk[..100])));
+}
+
 #[test]
 fn proc_a_purge_of_shards_names_a_member_that_is_down_and_reaches_it_when_it_is_repeated() {
     let (places, mut peers) = cluster(&[&service, &service], |_| {});

@@ -260,6 +260,7 @@ component! {
     later add_purged_blocks(Cid, Vec<Cid>) -> Answer<()>;
     later take_over_block(Cid) -> Option<Bytes>;
     later hand_over_block(Cid) -> Answer<Bytes>;
+    now whole_trash() -> PageStream<Pin, ClusterError>;
 }
 
 component! {
