@@ -153,26 +153,27 @@ impl MainCluster {
         doubt: Option<String>,
         unproven: Option<PeerId>,
     ) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
-        let is_purging = self.purging.try_lock().is_err();
-        let sparing = if is_purging { Arc::clone(&self.sparing.lock()) } else { Arc::default() };
-        let of_members = stream::iter([Ok(sparing.roots())]);
-        if !self.has_trash() {
-            return Ok(of_members.boxed());
+        let sparing = self.sparing.lock().clone();
+        if !self.has_trash() && sparing.is_none() {
+            return Ok(stream::empty().boxed());
         }
-        if doubt.is_none() && !is_purging {
+        if doubt.is_none() && sparing.is_none() {
             // A removed pin can share blocks with a copy that is being checked. No pin is known to need them, so a gap in the trash
             // stops no collection.
             let Some(peer) = unproven else { return Ok(stream::empty().boxed()) };
             tracing::warn!("the content of the trash stays, because {}", describe_unsure(&self.roster.title(&peer)));
         }
-        if let Some(doubt) = &doubt {
+        if let Some(doubt) = doubt.as_ref().filter(|_| self.has_trash()) {
             // What a cleanup or an import has removed stays by a list of its own.
             if !self.feed.has_recent_removals().await? && blocking(|| former::since(&*self.parts.store))?.is_none() {
                 return Err(ClusterError::Invalid(format!("the trash lacks removals of the last day, and {doubt}")));
             }
             tracing::warn!("the content of the trash stays, because {doubt}");
         }
-        Ok(Arc::clone(&self.feed).removed_cids(move |it| sparing.spares(&it.pin)).chain(of_members).boxed())
+        match sparing {
+            Some(sparing) => self.spared(sparing).await,
+            None => Ok(Arc::clone(&self.feed).removed_cids()),
+        }
     }
 
     /// The pins of this peer that its daemon does not list now. The tracker notices that when it is asked for their status.

@@ -178,10 +178,10 @@ pub struct MainCluster {
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
-    /// Held during a purge, which must not take the content of the trash with it.
+    /// Held during a purge.
     purging: tokio::sync::Mutex<()>,
-    /// What that purge spares of the trash.
-    sparing: Mutex<Arc<sparing::Sparing>>,
+    /// Set during its collection, which must not take the content of the trash with it.
+    sparing: Mutex<Option<sparing::Sparing>>,
     /// Whether it did not answer before that either. Other peers then do not count its copies.
     daemon_is_down: AtomicBool,
     /// Whether this peer is no longer a member: it was removed, or it left.

@@ -90,7 +90,7 @@ impl MainCluster {
     }
 
     async fn has_removals(&self) -> Result<bool, ClusterError> {
-        Arc::clone(&self.feed).removed_cids(|_| true).try_any(|page| std::future::ready(!page.is_empty())).await
+        Arc::clone(&self.feed).removed_cids().try_any(|page| std::future::ready(!page.is_empty())).await
     }
 
     /// Some of the pins without a copy that can depend on blocks which no peer has pinned: their content was in the cluster

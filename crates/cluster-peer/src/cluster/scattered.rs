@@ -109,7 +109,7 @@ impl MainCluster {
         if !self.has_trash() {
             return Ok(false);
         }
-        let mut pages = Arc::clone(&self.feed).removed_cids(|_| true);
+        let mut pages = Arc::clone(&self.feed).removed_cids();
         while let Some(mut removed) = pages.try_next().await? {
             blocking(|| removed.retain(|cid| !matches!(self.state.get(cid), Ok(Some(pin)) if pin.max_depth != 0)));
             for cid in removed {

@@ -1,72 +1,58 @@
 //! What a purge spares of the trash.
 //!
 //! Each member has a trash of its own, and any of them can restore from the blocks of all. One that has joined later lacks the
-//! earlier removals, but can have got their blocks with other content. So a purge needs the entries of every member.
+//! earlier removals, but can have got their blocks with other content. So a purge needs the entries of every member, and follows
+//! their links through the blocks of all.
 
 use super::MainCluster;
 use crate::census::CALL_TIMEOUT;
-use crate::census::links::Stores;
+use crate::census::links::{Doubt, SharedWalk};
+use cluster_component::component::Takedown;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
-use cluster_types::integrity::StoredLinks;
-use cluster_types::{Cid, Pin, PinType};
-use futures::StreamExt;
+use cluster_component::{PAGE_MAX, PageStream};
+use cluster_types::{Cid, Pin, PinOptions, PinType};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 
-/// The lists of shards in one question. The links of an answer are limited.
-const LISTS_AT_ONCE: usize = 16;
-
-/// The entries of all members.
-#[derive(Default)]
-pub(super) struct Entries {
-    /// Of other content, without its parts.
-    roots: BTreeSet<Cid>,
-    /// Of other content.
-    lists: BTreeSet<Cid>,
-    /// Of any content: the entry of a shard does not name its root.
-    shards: BTreeSet<Cid>,
-    /// Of the purged content, which can have been sharded in several ways.
-    pub(super) purged_lists: BTreeSet<Cid>,
-}
-
-/// The default spares this peer's trash.
-#[derive(Default)]
+/// The trash of all members, next to the content of a purge.
+#[derive(Clone, Default)]
 pub(super) struct Sparing {
-    purged: Option<Cid>,
-    /// Its known blocks and shards, without the shards that other content in the trash needs.
-    parts: BTreeSet<Cid>,
-    entries: Entries,
+    /// The forms of its CID.
+    purged: Vec<Cid>,
+    /// Its lists of shards in the trash. It can have been sharded in several ways.
+    pub(super) lists: BTreeSet<Cid>,
+    /// Its known blocks and shards: the entry of a shard does not name its root.
+    pub(super) parts: BTreeSet<Cid>,
+    /// The entries of shards.
+    shards: BTreeSet<Cid>,
+    /// Those of the roots and lists of other content.
+    roots: BTreeSet<Cid>,
 }
 
 impl Sparing {
-    /// Whether an entry stays. It can be a new one.
-    pub(super) fn spares(&self, pin: &Pin) -> bool {
-        match pin.kind {
-            PinType::Shard => !self.parts.contains(&pin.cid),
-            _ => !self.purged.is_some_and(|purged| is_of(pin, purged)),
-        }
+    fn add(&mut self, pin: &Pin) {
+        let root = pin.reference.filter(|_| pin.kind == PinType::ClusterDag).unwrap_or(pin.cid);
+        let cids = match (pin.kind, self.purged.contains(&root)) {
+            (PinType::Shard, _) => &mut self.shards,
+            (PinType::ClusterDag, true) => &mut self.lists,
+            (_, true) => return,
+            (_, false) => &mut self.roots,
+        };
+        cids.insert(pin.cid);
     }
 
-    /// What stays for the entries that the members have listed.
-    pub(super) fn roots(&self) -> Vec<Cid> {
-        let Entries { roots, lists, shards, .. } = &self.entries;
-        roots.iter().chain(lists).chain(shards.difference(&self.parts)).copied().collect()
+    /// A shard that other content shares stays by the list of that.
+    fn spared(&self) -> Vec<Cid> {
+        self.roots.iter().chain(self.shards.difference(&self.parts)).copied().collect()
     }
-}
-
-fn is_of(pin: &Pin, content: Cid) -> bool {
-    let root = pin.reference.filter(|_| pin.kind == PinType::ClusterDag).unwrap_or(pin.cid);
-    root.hash() == content.hash()
 }
 
 impl MainCluster {
-    /// Fails if a member that can have a trash does not list it. A follower decides for itself what it stores.
-    pub(super) async fn trash_of_members(&self, purged: Cid) -> Result<Entries, ClusterError> {
-        let mut entries = Entries::default();
-        if self.config.follower_mode {
-            return Ok(entries);
-        }
+    /// Fails if a member that can have a trash does not list it.
+    pub(super) async fn trash_of_members(&self, purged: Vec<Cid>) -> Result<Sparing, ClusterError> {
+        let mut sparing = Sparing { purged, ..Sparing::default() };
         let mut members = self.roster.voters().await?;
         members.insert(self.parts.rpc.me());
         for member in members {
@@ -88,44 +74,36 @@ impl MainCluster {
                         )));
                     }
                 };
-                for pin in page {
-                    let cids = match (pin.kind, is_of(&pin, purged)) {
-                        (PinType::Shard, _) => &mut entries.shards,
-                        (PinType::ClusterDag, true) => &mut entries.purged_lists,
-                        (PinType::ClusterDag, false) => &mut entries.lists,
-                        (_, true) => continue,
-                        (_, false) => &mut entries.roots,
-                    };
-                    cids.insert(pin.cid);
-                }
+                page.iter().for_each(|pin| sparing.add(pin));
             }
         }
-        Ok(entries)
+        Ok(sparing)
     }
 
-    /// `parts` are those of the purged content. A list of other content can be at another member only. If one does not say, it
-    /// can have any shard.
-    pub(super) async fn sparing_of(
-        &self,
-        mut entries: Entries,
-        purged: Cid,
-        mut parts: BTreeSet<Cid>,
-    ) -> Result<Sparing, ClusterError> {
-        let me = self.parts.rpc.me();
-        let others = self.roster.voters().await?.into_iter().filter(|peer| *peer != me);
-        let mut stores = Stores::new(&self.census, [me].into_iter().chain(others));
-        for lists in Vec::from_iter(entries.lists.iter().copied()).chunks(LISTS_AT_ONCE) {
-            for answer in stores.ask(lists).await {
-                match answer {
-                    StoredLinks::Stored(shards) => {
-                        shards.iter().for_each(|shard| _ = parts.remove(shard));
-                        entries.shards.extend(shards);
-                    }
-                    StoredLinks::Unknown => parts.clear(),
-                    _ => {}
-                }
-            }
+    /// The spared entries, and the blocks to which they lead only through those of other members.
+    pub(super) async fn spared(&self, mut sparing: Sparing) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        // A pin that was removed since can be missing in the lists of the pinset too.
+        let mut own = self.whole_trash();
+        while let Some(page) = own.try_next().await? {
+            page.iter().for_each(|pin| sparing.add(pin));
         }
-        Ok(Sparing { purged: Some(purged), parts, entries })
+        let roots = sparing.spared();
+        let as_pins = |cids: &[Cid]| Ok(cids.iter().map(|cid| Pin::new(*cid, PinOptions::default())).collect());
+        let pins = stream::iter(Vec::from_iter(roots.chunks(PAGE_MAX).map(as_pins))).boxed();
+        let mut others = self.roster.present().await?;
+        others.remove(&self.parts.rpc.me());
+        let walk = stream::try_unfold(SharedWalk::new(&self.census, others, pins), |mut walk| async move {
+            match (walk.next().await?, walk.doubt()) {
+                (_, Some(Doubt::Anything(pin))) => Err(ClusterError::Invalid(format!(
+                    "nothing was deleted, because a peer cannot read a block of {pin}, which is in the trash and can need \
+                     these blocks: see `ipfs-cluster-ctl health`"
+                ))),
+                (Some(blocks), _) => {
+                    Ok(Some((blocks.iter().filter(|it| it.lacks_parent).map(|it| it.cid).collect(), walk)))
+                }
+                (None, _) => Ok(None),
+            }
+        });
+        Ok(stream::iter([Ok(roots)]).chain(walk).boxed())
     }
 }

@@ -10,6 +10,7 @@
 //! A member can have blocks of the content without those that lead there. So it purges again with the blocks that the others have found.
 
 use super::MainCluster;
+use super::sparing::Sparing;
 use crate::census::CALL_TIMEOUT;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -26,11 +27,14 @@ use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 const PINNED_AGAIN: &str = "this peer has a pin of it, which a client or a followed name can have made again";
+const OUTSIDE: &str = "it is a follower or not trusted, so it cannot see what the trash needs, and only its operator can \
+                       delete its blocks";
 const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust this peer: run `ipfs-cluster-ctl ipfs gc`, \
                       which also deletes the content of the trash";
 
@@ -43,19 +47,23 @@ impl Takedown for MainCluster {
         self.pin_log.check_writable()?;
         let order =
             PurgeOrder { cid, lists: self.remember_lists(cid, BTreeSet::new()).await?, by: self.parts.rpc.me() };
+        // Before the unpin, after which nothing can be allocated to an absent follower.
+        let peers = &self.all_members().await? | &self.roster.missing().await?;
         for cid in both_versions(cid) {
             match self.log_unpin(&cid).await {
                 Ok(_) | Err(ClusterError::NotPinned) => {}
                 Err(error) => return Err(error),
             }
         }
-        let mut members = Vec::from_iter(self.all_members().await?.into_iter().map(Purging::at));
+        let mut members = Vec::from_iter(peers.into_iter().map(Purging::at));
         let mut found = BTreeSet::new();
-        let mut due = Vec::from_iter(&mut members);
+        let (mut due, outside): (Vec<_>, Vec<_>) =
+            members.iter_mut().partition(|member| self.roster.is_voter(&member.peer));
+        outside.into_iter().for_each(|member| member.result.error = OUTSIDE.into());
         // It ends, because each round adds to the blocks that are found.
         while !due.is_empty() {
             join_all(due.iter_mut().map(|member| member.purge(&self.parts.rpc, &order, &found))).await;
-            for member in due.into_iter().filter(|member| self.parts.consensus.trusts(&member.peer)) {
+            for member in due {
                 member.list_blocks(&self.parts.rpc, cid, &mut found).await;
             }
             due = members.iter_mut().filter(|member| member.lacks_some_of(&found)).collect();
@@ -77,29 +85,34 @@ impl Takedown for MainCluster {
     }
 
     async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError> {
+        if self.config.follower_mode {
+            return Err(ClusterError::Invalid(OUTSIDE.into()));
+        }
         self.parts.consensus.wait_for_sync().await?;
         self.catch_up_with(order.by).await?;
         let mut roots = both_versions(order.cid);
         if blocking(|| roots.iter().any(|cid| self.state.contains(cid) != Ok(false))) {
             return Err(ClusterError::NotReady(PINNED_AGAIN));
         }
-        let _spares_the_trash = self.purging.lock().await;
+        let _one_at_a_time = self.purging.lock().await;
         let store = &*self.parts.store;
         let lists = self.remember_lists(order.cid, order.lists).await?;
         roots.extend(&lists);
         let mut batch = Batch::new();
         self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
-        let trash = self.trash_of_members(order.cid).await?;
-        let lists = self.remember_lists(order.cid, &lists | &trash.purged_lists).await?;
+        let mut sparing = self.trash_of_members(both_versions(order.cid)).await?;
+        let lists = self.remember_lists(order.cid, &lists | &sparing.lists).await?;
         let known = blocking(|| Remembered::Blocks.get(store, &order.cid))?;
         roots.extend(lists.iter().chain(&known));
-        let parts = &known | &self.stored_shards(&lists).await;
-        *self.sparing.lock() = Arc::new(self.sparing_of(trash, order.cid, parts).await?);
+        sparing.parts = &known | &self.stored_shards(&lists).await;
         self.check_collectable().await?;
         self.let_unpins_finish().await;
-        let purged = self.parts.connector.purge(roots).await;
-        *self.sparing.lock() = Arc::default();
+        let purged = {
+            *self.sparing.lock() = Some(sparing);
+            let _until_it_ends = Unset(&self.sparing);
+            self.parts.connector.purge(roots).await
+        };
         let mut purged = purged?;
         let found = std::mem::take(&mut purged.found);
         blocking(|| Remembered::Blocks.add(store, &order.cid, found.iter().filter(|cid| !known.contains(cid))))?;
@@ -174,6 +187,15 @@ impl MainCluster {
             Remembered::Lists.add(&*self.parts.store, &cid, &lists)?;
             Ok(lists)
         })
+    }
+}
+
+/// Ends the sparing, also if the purge is cancelled.
+struct Unset<'a>(&'a Mutex<Option<Sparing>>);
+
+impl Drop for Unset<'_> {
+    fn drop(&mut self) {
+        self.0.lock().take();
     }
 }
 

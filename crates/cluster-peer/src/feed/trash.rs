@@ -52,13 +52,9 @@ impl Feed {
         pages.boxed()
     }
 
-    /// The CIDs of the chosen entries of the trash, which also has the parts of sharded content. One can come twice.
-    pub(crate) fn removed_cids(
-        self: Arc<Self>,
-        is_chosen: impl Fn(&Removed) -> bool + Send + 'static,
-    ) -> PageStream<Cid, ClusterError> {
-        let cids = move |page: Vec<Removed>| page.into_iter().filter(&is_chosen).map(|it| it.pin.cid).collect();
-        self.entries(TrashQuery::default()).map_ok(cids).boxed()
+    /// The CIDs of all entries, with the parts of sharded content. One can come twice.
+    pub(crate) fn removed_cids(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+        self.removed_pins().map_ok(|pins| pins.iter().map(|pin| pin.cid).collect()).boxed()
     }
 
     /// The pins of the entries since a time that are chosen as this peer has them, or as one of these other members does: a merge

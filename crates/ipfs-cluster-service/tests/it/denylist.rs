@@ -283,6 +283,60 @@ fn proc_a_purge_spares_what_a_new_member_has_got_of_a_trash_that_it_lacks() {
 }
 
 #[test]
+fn proc_a_purge_spares_a_block_to_which_the_trash_leads_through_another_member() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let content = tree::bytes(1, 300_000);
+    let cid = add_at(&peers[1], &places[1..], &content);
+    let file = places[1].path().join("file");
+    std::fs::write(&file, &content[..265_000]).expect("written");
+    let trashed = add(&peers[1], &["--no-pin", "--local", file.to_str().expect("a path")]);
+    let only_root = ["--mode=direct", "--replication=1", "--wait", "--allocations", &places[0].id, &trashed];
+    assert_eq!(peers[1].ctl(&[&["pin", "add"], &only_root[..]].concat()).code, 0);
+    assert_eq!(peers[1].ctl(&["pin", "rm", "--wait", &trashed]).code, 0);
+    until(&peers[1], &["ipfs", "gc", "--local"], |removed| removed.contains("bafk"));
+
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
+
+    assert!(run.code == 3 && run.stdout.contains("2 deleted, 1 kept"), "{run:?}");
+    assert!(has_bytes(&places[1], &content[..100]) && !has_bytes(&places[1], &content[299_900..]));
+}
+
+#[test]
+fn proc_a_purge_of_a_root_as_a_raw_block_spares_the_file_in_the_trash() {
+    let (places, peers) = cluster(&[&service], |_| {});
+    let trashed = add_at(&peers[0], &places, &tree::bytes(1, 300_000));
+    assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &trashed]).code, 0);
+    let mut raw = trashed.parse::<cluster_types::Cid>().expect("a CID").to_bytes();
+    raw.splice(..0, [1, 0x55]);
+    let raw = cluster_types::Cid::from_bytes(&raw).expect("a CID").to_string();
+
+    let run = peers[0].ctl(&["deny", "purge", &raw]);
+
+    assert!(
+        run.code == 3 && run.stdout.ends_with(&format!("0 deleted, 1 kept\n    > kept for {trashed}\n")),
+        "{run:?}"
+    );
+}
+
+#[test]
+fn proc_a_purge_deletes_nothing_at_a_follower_and_names_it_also_while_it_is_away() {
+    let (places, mut peers) = cluster(&[&service, &service], |_| {});
+    let content = [1, 2].map(|seed| tree::bytes(seed, 1_000));
+    let cids = content.each_ref().map(|content| add_at(&peers[0], &places, content));
+    peers[1].stop();
+    places[1].configure(&[places[0].address.clone()], |file| file["cluster"]["follower_mode"] = true.into());
+    peers[1] = places[1].start();
+    let is_named = |results: &str| results.contains("it is a follower");
+
+    until(&peers[0], &["deny", "purge", &cids[0]], is_named);
+    peers[1].stop();
+    let run = peers[0].ctl(&["deny", "purge", &cids[1]]);
+
+    assert!(run.code == 3 && is_named(&run.stdout), "{run:?}");
+    assert!(content.iter().all(|content| has_bytes(&places[1], content) && !has_bytes(&places[0], content)));
+}
+
+#[test]
 fn proc_a_purge_deletes_content_that_was_sharded_in_two_ways() {
     let (places, peers) = cluster(&[&service], |_| {});
     let content = tree::bytes(1, 900_000);
