@@ -75,6 +75,10 @@ impl Embedded {
     }
 
     async fn collect_if_full(&self, left: Option<&Left>) -> Result<Option<Left>, ConnectorError> {
+        // Its capacity does not count while it is away, and it can be back by the time of the collection.
+        if self.node.store.lost_disk().is_some() {
+            return Ok(None);
+        }
         let (unpins, refusals) = (self.unpins(), self.node.store.refusals());
         let now = || self.node.clock.now().mono;
         let RepoStat { repo_size: held, storage_max: most } = self.node.space().await?;
