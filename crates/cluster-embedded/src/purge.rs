@@ -22,8 +22,22 @@ impl Node {
                 blocks.extend(is_stored.then_some((*cid.hash(), cid)));
             })?;
         }
-        let removed = self.store.erase(&Vec::from_iter(blocks.values().copied()), roots)?;
         let mut purged = Purged::default();
+        for cid in &found {
+            if blocks.contains_key(cid.hash()) || dag::is_inline(cid) || !self.store.knows(cid)? {
+                continue;
+            }
+            // A damaged block has most of its bytes. One that can have links stays, so that a repetition fails too.
+            if cid.codec() == dag::RAW {
+                blocks.insert(*cid.hash(), **cid);
+            } else {
+                purged.error = format!(
+                    "the block {cid} is damaged, so those below it are not known: run `ipfs-cluster-ctl ipfs gc`, which \
+                     also deletes the content of the trash, and repeat the purge"
+                );
+            }
+        }
+        let removed = self.store.erase(&Vec::from_iter(blocks.values().copied()), roots)?;
         purged.found = Vec::from_iter(found);
         for cid in &removed {
             blocks.remove(cid.hash());
@@ -49,7 +63,11 @@ impl Node {
     /// Also says whether each is stored. Blocks that are a part of their CID are followed, but not visited.
     fn each_block(&self, mut walk: Walk, mut visit: impl FnMut(cid::Cid, bool)) -> Result<(), BlockError> {
         while let Some(cid) = walk.next() {
-            let present = self.store.look_up(&cid)?;
+            let mut present = self.store.look_up(&cid)?;
+            // One that was lost with its disk counts as damaged until it is read again.
+            if present.is_none() && self.store.get(&cid)?.is_some() {
+                present = self.store.look_up(&cid)?;
+            }
             if !dag::is_inline(&cid) {
                 visit(cid, present.is_some());
             }

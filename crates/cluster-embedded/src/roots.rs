@@ -44,6 +44,7 @@ impl Node {
     ) -> Result<T, ConnectorError> {
         self.check_pinset_is_back().await?;
         let turn = Arc::clone(&self.own.removing).write_owned().await;
+        self.blocking(|node| node.store.find_all_blocks()).await?;
         // An upload can lose its lease while the roots are listed, and be too late for that list.
         let lease = self.blocking(|node| Ok::<_, BlockError>(node.store.lease_all())).await?;
         let (graces, given_up): (&[Grace], _) = match (scope, self.gc_roots()) {

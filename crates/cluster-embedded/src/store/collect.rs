@@ -136,6 +136,14 @@ impl Blockstore {
         }
     }
 
+    /// Call this before you ask which blocks are stored in order to remove some. One without its row would count as absent, and be
+    /// found by the removal.
+    pub(crate) fn find_all_blocks(&self) -> Result<(), BlockError> {
+        let _one_at_a_time = self.collecting.lock();
+        self.complete_index()?;
+        self.check_no_disk_is_lost()
+    }
+
     /// A record without a row counts as garbage, so all others must have theirs. The caller must hold `collecting`.
     fn complete_index(&self) -> Result<(), BlockError> {
         self.note_losses()?;

@@ -467,6 +467,41 @@ async fn a_segment_that_is_missing_at_a_start_is_found_when_it_is_back_on_any_di
 }
 
 #[tokio::test]
+async fn a_purge_finds_the_blocks_of_a_segment_that_has_just_returned() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let made = filled(config.clone(), 1).await;
+    made.node.unpin(&block(0).cid).await.expect("unpinned");
+    let (folder, store) = stopped(made).await;
+    let (segment, aside) = (segments(&shelf.disk(0)).remove(0), shelf.0.path().join("aside"));
+    fs::rename(&segment, &aside).expect("moved");
+    let made = reopen_with(config, folder, store);
+    until_all_are_back(&made).await;
+    fs::rename(&aside, &segment).expect("moved");
+
+    let purged = made.node.purge(vec![block(0).cid]).await.expect("purged");
+
+    assert_eq!((purged.removed_blocks, missing(&made, 1).await), (1, vec![0]));
+}
+
+#[tokio::test]
+async fn a_purge_deletes_a_damaged_block_too() {
+    let shelf = Shelf::new();
+    let made = filled(shelf.config("0", &["20MB"]), 1).await;
+    made.node.unpin(&block(0).cid).await.expect("unpinned");
+    let segment = segments(&shelf.disk(0)).remove(0);
+    let mut bytes = fs::read(&segment).expect("read");
+    bytes[BLOCK_BYTES / 2] ^= 1;
+    fs::write(&segment, bytes).expect("written");
+    made.node.block_get(&block(0).cid).await.expect_err("it is damaged");
+
+    let purged = made.node.purge(vec![block(0).cid]).await.expect("purged");
+
+    assert_eq!((purged.removed_blocks, purged.error.as_str()), (1, ""));
+    assert!(segments(&shelf.disk(0)).iter().all(|file| fs::read(file).expect("read").len() < BLOCK_BYTES));
+}
+
+#[tokio::test]
 async fn a_segment_that_a_rebuild_has_missed_is_read_when_it_is_back() {
     for (is_own, restarts, is_copied_slowly) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
         let shelf = Shelf::new();
