@@ -88,15 +88,17 @@ impl MainCluster {
             page.iter().for_each(|pin| sparing.add(pin));
         }
         let roots = sparing.spared();
-        let as_pins = |cids: &[Cid]| Ok(cids.iter().map(|cid| Pin::new(*cid, PinOptions::default())).collect());
-        let pins = stream::iter(Vec::from_iter(roots.chunks(PAGE_MAX).map(as_pins))).boxed();
+        let with_links = roots.iter().filter(|cid| cid.codec() != dag::RAW).copied();
+        let pins = stream::iter(Vec::from_iter(with_links)).map(|cid| Pin::new(cid, PinOptions::default()));
+        let pins = pins.chunks(PAGE_MAX).map(Ok).boxed();
         let mut others = self.roster.present().await?;
         others.remove(&self.parts.rpc.me());
         let walk = stream::try_unfold(SharedWalk::new(&self.census, others, pins), |mut walk| async move {
             match (walk.next().await?, walk.doubt()) {
-                (_, Some(Doubt::Anything(pin))) => Err(ClusterError::Invalid(format!(
-                    "nothing was deleted, because a peer cannot read a block of {pin}, which is in the trash and can need \
-                     these blocks: see `ipfs-cluster-ctl health`"
+                (_, Some(Doubt::Anything(pin) | Doubt::Trash(pin))) => Err(ClusterError::Invalid(format!(
+                    "nothing was deleted, because {pin} in the trash can need these blocks, and a peer cannot show what it has of \
+                     it: see `ipfs-cluster-ctl health`. A Go peer never can, nor a Kubo without pins: then run \
+                     `ipfs-cluster-ctl ipfs gc`, which also deletes the content of the trash"
                 ))),
                 (Some(blocks), _) => {
                     Ok(Some((blocks.iter().filter(|it| it.lacks_parent).map(|it| it.cid).collect(), walk)))

@@ -298,6 +298,14 @@ fn proc_a_purge_spares_a_block_to_which_the_trash_leads_through_another_member()
     let run = peers[0].ctl(&["deny", "purge", &cid]);
 
     assert!(run.code == 3 && run.stdout.contains("2 deleted, 1 kept"), "{run:?}");
+    for segment in std::fs::read_dir(places[0].path().join("embedded/segments")).expect("listed") {
+        let path = segment.expect("a file").path();
+        let mut bytes = std::fs::read(&path).expect("read");
+        *bytes.last_mut().expect("the root") ^= 1;
+        std::fs::write(path, bytes).expect("written");
+    }
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
+    assert!(run.code == 3 && run.stdout.contains("a peer cannot show what it has"), "{run:?}");
     assert!(has_bytes(&places[1], &content[..100]) && !has_bytes(&places[1], &content[299_900..]));
 }
 
