@@ -490,7 +490,10 @@ impl IpfsConnector for FakeConnector {
     }
 
     async fn outlives_collection(&self, pin: &Pin) -> Result<bool, ConnectorError> {
-        Ok(self.has_block(&pin.cid).await? && !self.world().is_collecting)
+        if self.world().is_collecting {
+            self.world().blocks.remove(&pin.cid);
+        }
+        Ok(self.has_block(&pin.cid).await? && self.check_stored(pin).await.is_ok())
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {

@@ -45,7 +45,7 @@ pub struct TrashQuery {
 pub enum Remains {
     /// A peer has it.
     Stored,
-    /// No peer has said that it has it, and some could not be asked.
+    /// No peer has said that it has it, but some could not be asked, or each has only a part.
     Unknown,
     /// No peer has it. The pin completes only if it is added again, or found in the IPFS network.
     Gone,

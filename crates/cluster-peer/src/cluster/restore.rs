@@ -97,6 +97,9 @@ impl MainCluster {
                 remains =
                     remains.min(if found == Remains::Stored { self.keep_at_one(&pin, &others).await } else { found });
             }
+            if remains == Remains::Gone && self.has_all_blocks(pin).await? {
+                remains = Remains::Unknown;
+            }
             worst = worst.max(remains);
         }
         Ok(worst)

@@ -95,6 +95,19 @@ impl MainCluster {
         parting.first_below(&mut SharedWalk::new(&self.census, self.other_storing_members().await?, pins())).await
     }
 
+    /// Whether each block of a pin is at some member that stays.
+    pub(super) async fn has_all_blocks(&self, pin: Pin) -> Result<bool, ClusterError> {
+        let mut stores = Stores::new(&self.census, &self.storing_members().await? - &self.roster.draining());
+        let mut cids = vec![pin.cid];
+        let pins = stream::iter([Ok(vec![pin])]).boxed();
+        let mut walk = SharedWalk::new(&self.census, self.other_storing_members().await?, pins);
+        while stores.ask(&cids).await.iter().all(is_stored) {
+            let Some(blocks) = walk.next().await? else { return Ok(true) };
+            cids = blocks.iter().map(|block| block.cid).collect();
+        }
+        Ok(false)
+    }
+
     async fn parting(&self, peer: PeerId) -> Result<Parting, ClusterError> {
         let daemon_of = |peer: &PeerId| self.parts.monitor.latest_ping(peer).ipfs_id.unwrap_or(*peer);
         let mut staying = &self.storing_members().await? - &self.roster.draining();

@@ -120,6 +120,30 @@ fn a_restore_looks_at_the_other_members_if_a_collection_takes_the_content_of_its
 }
 
 #[test]
+fn content_whose_blocks_are_spread_over_the_members_is_not_gone() {
+    for (lost_leaves, expected) in [(0, Remains::Unknown), (1, Remains::Gone)] {
+        let cluster = Cluster::of(3, &setup(1, 1));
+        let mut blocks = super::uploads::blocks(1);
+        let root = blocks.pop().expect("a root");
+        let cid = root.cid;
+        cluster.ask(0, move |c| async move { c.pin(Pin::new(cid, copies(1))).await }).expect("pinned");
+        cluster.run(5);
+        cluster.ask(0, move |c| async move { c.unpin(&cid).await }).expect("unpinned");
+        cluster.run(5);
+        cluster.peers[1].daemon.world().blocks.insert(cid, root.data);
+        cluster.peers[1].daemon.world().has_only_roots = true;
+        cluster.peers[2].daemon.world().blocks.extend(blocks.into_iter().map(|block| (block.cid, block.data)));
+        let first_leaves = super::uploads::blocks(1).into_iter().take(lost_leaves);
+        first_leaves.for_each(|leaf| drop(cluster.peers[2].daemon.world().blocks.remove(&leaf.cid)));
+
+        let removed = cluster.ask(0, |c| c.trash(TrashQuery::default()).try_concat()).expect("a list").remove(0);
+        let restored = cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("restored");
+
+        assert_eq!(restored.content, expected);
+    }
+}
+
+#[test]
 fn a_peer_that_has_never_had_a_removed_pin_names_a_member_that_can_restore_it() {
     for mut cluster in clusters() {
         pin(&cluster, copies(1));
