@@ -9,5 +9,6 @@ pub mod drain;
 pub mod feed;
 pub mod monitor;
 pub mod pinset;
+pub mod purge;
 pub mod search;
 pub mod tracker;

@@ -434,9 +434,9 @@ impl IpfsConnector for Embedded {
         self.collect().await
     }
 
-    async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
+    async fn purge(&self, blocks: Vec<Cid>) -> Result<Purged, ConnectorError> {
         self.delivered.settle(&*self.node.clock).await;
-        self.node.removing(Scope::Blocks, move |node, kept| node.purge(&roots, kept)).await
+        self.node.removing(Scope::Blocks, move |node, kept| node.purge(&blocks, kept)).await
     }
 
     async fn connect_swarms(&self, addresses: &[Multiaddr]) -> Result<(), ConnectorError> {

@@ -202,8 +202,8 @@ impl IpfsConnector for Metered {
         self.inner.block_to_hand_over(cid).await
     }
 
-    async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
-        self.inner.purge(roots).await
+    async fn purge(&self, blocks: Vec<Cid>) -> Result<Purged, ConnectorError> {
+        self.inner.purge(blocks).await
     }
 
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {

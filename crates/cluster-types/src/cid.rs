@@ -20,6 +20,12 @@ impl Cid {
         if self == version_0 { self.0.into_v1().ok().map(Self) } else { Some(version_0) }
     }
 
+    /// Whether it has the codec `raw`, whose blocks have no links.
+    #[must_use]
+    pub fn is_raw(&self) -> bool {
+        self.codec() == 0x55
+    }
+
     /// Reads the binary form.
     ///
     /// # Errors

@@ -9,10 +9,22 @@ use std::collections::BTreeSet;
 pub struct PurgeOrder {
     /// The content.
     pub cid: Cid,
-    /// Its lists of shards, as far as the sender knows them.
-    pub lists: BTreeSet<Cid>,
     /// The sender, which has unpinned it.
     pub by: PeerId,
+}
+
+/// A block of purged content, or of its shards.
+pub type Part = (Cid, Links);
+
+/// What is known of the links of a [`Part`]. The greater value counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Links {
+    /// It is a list of shards that was not read. The root leads to the same content, so it may be missing.
+    OfList,
+    /// It was not read.
+    Unknown,
+    /// They are parts too.
+    Known,
 }
 
 /// What a purge has done at one peer.
@@ -28,9 +40,6 @@ pub struct Purged {
     pub removed_blocks: u64,
     /// How many it still has.
     pub kept_blocks: u64,
-    /// The blocks of both kinds, and those that they link to. Only the peer itself knows them.
-    #[serde(skip)]
-    pub found: Vec<Cid>,
     /// Up to [`KEEPERS_MAX`](Self::KEEPERS_MAX) of the roots that need those.
     pub kept_by: BTreeSet<Cid>,
     /// Why the peer can still have any of it; or empty.

@@ -141,11 +141,11 @@ pub trait IpfsConnector: Component {
         self.block_get(cid).await
     }
 
-    /// Deletes the blocks below these roots from the disk, as far as a garbage collection would.
+    /// Deletes these blocks from the disk, as far as a garbage collection would. Their links are not followed.
     ///
     /// # Errors
     /// As [`repo_gc`](Self::repo_gc). By default it cannot.
-    async fn purge(&self, _roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
+    async fn purge(&self, _blocks: Vec<Cid>) -> Result<Purged, ConnectorError> {
         Err(ConnectorError::Invalid("its IPFS connector cannot purge: run `ipfs-cluster-ctl ipfs gc`".into()))
     }
 

@@ -4,7 +4,7 @@ use crate::PageStream;
 use crate::errors::ClusterError;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::purge::{PurgeOrder, Purged};
+use cluster_types::purge::{Part, PurgeOrder, Purged};
 use cluster_types::{Cid, Pin};
 
 /// The handling of such content at all members.
@@ -13,14 +13,14 @@ pub trait Takedown: Send + Sync + 'static {
     /// Unpins a CID for all owners, and has each member delete it from its trash and its disk.
     async fn purge(&self, cid: Cid) -> Result<Vec<Purged>, ClusterError>;
 
-    /// Does that at this peer, once it has the unpin of the sender.
+    /// Deletes the parts that this peer has stored, once it has the unpin of the sender.
     async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError>;
 
     /// The blocks that this peer knows to belong to purged content.
-    async fn purged_blocks(&self, content: Cid) -> Result<Vec<Cid>, ClusterError>;
+    async fn purged_parts(&self, content: Cid) -> Result<Vec<Part>, ClusterError>;
 
-    /// Adds to those, for the next purge.
-    async fn add_purged_blocks(&self, content: Cid, blocks: Vec<Cid>) -> Result<(), ClusterError>;
+    /// Adds to those, durably.
+    async fn add_purged_parts(&self, content: Cid, parts: Vec<Part>) -> Result<(), ClusterError>;
 
     /// The pins in this peer's trash, with the parts of sharded content.
     fn whole_trash(&self) -> PageStream<Pin, ClusterError>;

@@ -38,7 +38,7 @@ use cluster_types::integrity::{
 use cluster_types::job::{Job, JobsReport};
 use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
-use cluster_types::purge::{PurgeOrder, Purged};
+use cluster_types::purge::{Part, PurgeOrder, Purged};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::settings::{SettingsChange, SettingsReport, UsedValues};
@@ -183,11 +183,11 @@ fn removed_requests(pins: &dyn Pins, query: TrashQuery) -> crate::PageStream<(Ci
         .boxed()
 }
 
-fn purged_blocks(takedown: Arc<dyn component::Takedown>, content: CidOf) -> PageStream<CidOf, ClusterError> {
-    let pages = |all: Vec<CidOf>| {
+fn purged_parts(takedown: Arc<dyn component::Takedown>, content: CidOf) -> PageStream<Part, ClusterError> {
+    let pages = |all: Vec<Part>| {
         futures::stream::iter(Vec::from_iter(all.chunks(crate::PAGE_MAX).map(|page| Ok(page.to_vec()))))
     };
-    futures::TryFutureExt::try_flatten_stream(async move { takedown.purged_blocks(content).await.map(pages) }).boxed()
+    futures::TryFutureExt::try_flatten_stream(async move { takedown.purged_parts(content).await.map(pages) }).boxed()
 }
 
 fn request_digests(consensus: &dyn component::Consensus, cids: &[CidOf]) -> Result<Vec<bytes::Bytes>, ClusterError> {
@@ -310,11 +310,11 @@ rpc_table! {
         /// Deletes a CID at all members.
         Closed unary Purge (CidOf) -> Vec<Purged> = |c, cid| c.takedown.purge(cid);
         /// Deletes it here, after the unpin of the sender. The reference does not have it.
-        Trusted long PurgeLocal (PurgeOrder) -> Purged = |c, order| c.takedown.purge_here(order);
+        Trusted long PurgeParts (PurgeOrder) -> Purged = |c, order| c.takedown.purge_here(order);
         /// The blocks that this peer knows to belong to purged content.
-        Trusted stream PurgedBlocks (CidOf) -> CidOf = |c, content| purged_blocks(Arc::clone(&c.takedown), content);
+        Trusted stream PurgedParts (CidOf) -> Part = |c, content| purged_parts(Arc::clone(&c.takedown), content);
         /// Adds to those.
-        Trusted unary AddPurgedBlocks ((CidOf, Vec<CidOf>)) -> () = |c, (content, blocks)| c.takedown.add_purged_blocks(content, blocks);
+        Trusted unary AddPurgedParts ((CidOf, Vec<Part>)) -> () = |c, (content, parts)| c.takedown.add_purged_parts(content, parts);
         /// What a purge at another member must spare.
         Trusted stream WholeTrash (()) -> PinOf = |c, ()| c.takedown.whole_trash();
         /// The values that this peer uses, once it has the changes of that one.

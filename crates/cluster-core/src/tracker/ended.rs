@@ -16,9 +16,6 @@ pub const KEYS: [&[u8]; 2] = [PREFIX, b"was-whole0"];
 
 const PREFIX: &[u8] = b"was-whole/";
 
-/// The codec of blocks that have no links.
-const RAW: u64 = 0x55;
-
 /// The mark of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
@@ -33,7 +30,7 @@ pub struct Mark {
 impl Mark {
     /// Writes it, unless its content can have only one block.
     pub fn put(self, batch: &mut Batch) {
-        if self.cid.codec() != RAW {
+        if !self.cid.is_raw() {
             batch.put(
                 Table::Peer,
                 key(&self.cid),

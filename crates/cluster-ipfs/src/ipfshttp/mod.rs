@@ -457,8 +457,8 @@ impl IpfsConnector for IpfsHttp {
         self.reports()
     }
 
-    async fn purge(&self, roots: Vec<Cid>) -> Result<Purged, ConnectorError> {
-        self.purge_below(&roots).await
+    async fn purge(&self, blocks: Vec<Cid>) -> Result<Purged, ConnectorError> {
+        self.purge_blocks(&blocks).await
     }
 
     async fn stored_links(&self, cid: &Cid, _reads_leaves: bool) -> StoredLinks {

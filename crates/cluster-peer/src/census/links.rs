@@ -15,7 +15,7 @@ use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 
 /// How many blocks one call asks about.
-const BLOCKS_AT_ONCE: usize = 256;
+pub(crate) const BLOCKS_AT_ONCE: usize = 256;
 
 /// How many links can wait to be followed, or be in the answers about one step. They take about 200 MB.
 const LINKS_MAX: usize = 1 << 20;

@@ -41,6 +41,7 @@ mod orphans;
 mod partial;
 mod pin;
 mod presence;
+mod purged_parts;
 mod readiness;
 mod replacing;
 mod requests;

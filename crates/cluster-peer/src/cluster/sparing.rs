@@ -11,6 +11,7 @@ use cluster_component::component::Takedown;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
+use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::{Cid, Pin, PinOptions, PinType};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -21,8 +22,6 @@ use std::collections::BTreeSet;
 pub(super) struct Sparing {
     /// The forms of its CID.
     purged: Vec<Cid>,
-    /// Its lists of shards in the trash. It can have been sharded in several ways.
-    pub(super) lists: BTreeSet<Cid>,
     /// Its known blocks and shards: the entry of a shard does not name its root.
     pub(super) parts: BTreeSet<Cid>,
     /// The entries of shards.
@@ -36,7 +35,6 @@ impl Sparing {
         let root = pin.reference.filter(|_| pin.kind == PinType::ClusterDag).unwrap_or(pin.cid);
         let cids = match (pin.kind, self.purged.contains(&root)) {
             (PinType::Shard, _) => &mut self.shards,
-            (PinType::ClusterDag, true) => &mut self.lists,
             (_, true) => return,
             (_, false) => &mut self.roots,
         };
@@ -88,12 +86,7 @@ impl MainCluster {
             page.iter().for_each(|pin| sparing.add(pin));
         }
         let roots = sparing.spared();
-        let with_links = roots.iter().filter(|cid| cid.codec() != dag::RAW).copied();
-        let pins = stream::iter(Vec::from_iter(with_links)).map(|cid| Pin::new(cid, PinOptions::default()));
-        let pins = pins.chunks(PAGE_MAX).map(Ok).boxed();
-        let mut others = self.roster.present().await?;
-        others.remove(&self.parts.rpc.me());
-        let walk = stream::try_unfold(SharedWalk::new(&self.census, others, pins), |mut walk| async move {
+        let walk = stream::try_unfold(self.walk_trash(&roots).await?, |mut walk| async move {
             match (walk.next().await?, walk.doubt()) {
                 (_, Some(Doubt::Anything(pin) | Doubt::Trash(pin))) => Err(ClusterError::Invalid(format!(
                     "nothing was deleted, because {pin} in the trash can need these blocks, and a peer cannot show what it has of \
@@ -107,5 +100,36 @@ impl MainCluster {
             }
         });
         Ok(stream::iter([Ok(roots)]).chain(walk).boxed())
+    }
+
+    /// Replaces each block that stays for a pin whose root is at another member by that pin.
+    pub(super) async fn pins_above(
+        &self,
+        kept: BTreeSet<Cid>,
+        sparing: &Sparing,
+    ) -> Result<BTreeSet<Cid>, ClusterError> {
+        let spared = sparing.spared();
+        let mut blocks = kept.clone();
+        blocking(|| blocks.retain(|cid| !spared.contains(cid) && self.state.contains(cid) == Ok(false)));
+        let mut pins = &kept - &blocks;
+        if blocks.is_empty() {
+            return Ok(pins);
+        }
+        for mut walk in [self.walk_scattered().await?, self.walk_trash(&spared).await?] {
+            while !blocks.is_empty()
+                && let Some(needed) = walk.next().await?
+            {
+                pins.extend(needed.iter().filter(|it| it.lacks_parent && blocks.remove(&it.cid)).map(|it| it.pin));
+            }
+        }
+        Ok(&pins | &blocks)
+    }
+
+    async fn walk_trash(&self, roots: &[Cid]) -> Result<SharedWalk, ClusterError> {
+        let with_links = roots.iter().filter(|cid| cid.codec() != dag::RAW).copied();
+        let pins = stream::iter(Vec::from_iter(with_links)).map(|cid| Pin::new(cid, PinOptions::default()));
+        let mut others = self.roster.present().await?;
+        others.remove(&self.parts.rpc.me());
+        Ok(SharedWalk::new(&self.census, others, pins.chunks(PAGE_MAX).map(Ok).boxed()))
     }
 }

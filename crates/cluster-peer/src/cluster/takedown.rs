@@ -1,17 +1,14 @@
 //! Implements [`Takedown`].
 //!
-//! A purge deletes the pin and the root that lead to the rest of the content. For its repetition, each peer has these empty rows:
-//!
-//! ```text
-//! peer   "purged-list/" multihash CID   a list of shards of that content
-//!        "purged-part/" multihash CID   a block of it, which can have stayed, or return with a refused upload
-//! ```
-//!
-//! A member can have blocks of the content without those that lead there. So it purges again with the blocks that the others have found.
+//! A purge deletes the blocks whose links lead to the rest of the content, and a member can have blocks without those that lead there.
+//! So it has two steps. First it finds the [parts](Parts) through the blocks of all members, and each member stores them. Then each
+//! deletes those whose links it has stored. A repetition continues with the stored parts.
 
 use super::MainCluster;
+use super::purged_parts;
 use super::sparing::Sparing;
 use crate::census::CALL_TIMEOUT;
+use crate::census::links::{BLOCKS_AT_ONCE, Stores};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
@@ -22,14 +19,13 @@ use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::trash;
 use cluster_core::pinset::sharded::Whole;
-use cluster_types::purge::{PurgeOrder, Purged};
-use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_core::purge::Parts;
+use cluster_types::purge::{Links, Part, PurgeOrder, Purged};
+use cluster_types::store::Batch;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 const PINNED_AGAIN: &str = "this peer has a pin of it, which a client or a followed name can have made again";
@@ -45,9 +41,8 @@ const SENT_AT_ONCE: usize = 4_096;
 impl Takedown for MainCluster {
     async fn purge(&self, cid: Cid) -> Result<Vec<Purged>, ClusterError> {
         self.pin_log.check_writable()?;
-        let order =
-            PurgeOrder { cid, lists: self.remember_lists(cid, BTreeSet::new()).await?, by: self.parts.rpc.me() };
-        // Before the unpin, after which nothing can be allocated to an absent follower.
+        // Both before the unpin, after which the lists of shards can be gone, and nothing can be allocated to an absent follower.
+        let mut parts = Parts::from_iter(self.purged_parts(cid).await?);
         let peers = &self.all_members().await? | &self.roster.missing().await?;
         for cid in both_versions(cid) {
             match self.log_unpin(&cid).await {
@@ -55,20 +50,20 @@ impl Takedown for MainCluster {
                 Err(error) => return Err(error),
             }
         }
-        let mut members = Vec::from_iter(peers.into_iter().map(Purging::at));
-        let mut found = BTreeSet::new();
-        let (mut due, outside): (Vec<_>, Vec<_>) =
+        let rpc = &self.parts.rpc;
+        let mut members = Vec::from_iter(peers.into_iter().map(|peer| Purging { peer, result: Purged::default() }));
+        let (mut voters, outside): (Vec<_>, Vec<_>) =
             members.iter_mut().partition(|member| self.roster.is_voter(&member.peer));
         outside.into_iter().for_each(|member| member.result.error = OUTSIDE.into());
-        // It ends, because each round adds to the blocks that are found.
-        while !due.is_empty() {
-            join_all(due.iter_mut().map(|member| member.purge(&self.parts.rpc, &order, &found))).await;
-            for member in due {
-                member.list_blocks(&self.parts.rpc, cid, &mut found).await;
-            }
-            due = members.iter_mut().filter(|member| member.lacks_some_of(&found)).collect();
+        for member in &mut voters {
+            member.list_parts(rpc, cid, &mut parts).await;
         }
-        let named = |Purging { peer, mut result, .. }| {
+        parts.add_root(cid);
+        explore(&mut parts, Stores::new(&self.census, voters.iter().map(|member| member.peer))).await;
+        voters.retain(|member| member.result.error.is_empty());
+        let order = PurgeOrder { cid, by: rpc.me() };
+        join_all(voters.iter_mut().map(|member| member.purge(rpc, &order, &parts))).await;
+        let named = |Purging { peer, mut result }| {
             result.peer = Some(peer);
             result.peername = self.roster.name_of(&peer);
             result
@@ -76,12 +71,14 @@ impl Takedown for MainCluster {
         Ok(members.into_iter().map(named).collect())
     }
 
-    async fn purged_blocks(&self, content: Cid) -> Result<Vec<Cid>, ClusterError> {
-        Ok(Vec::from_iter(blocking(|| Remembered::Blocks.get(&*self.parts.store, &content))?))
+    async fn purged_parts(&self, content: Cid) -> Result<Vec<Part>, ClusterError> {
+        let mut parts = blocking(|| purged_parts::get(&*self.parts.store, &content))?;
+        parts.extend(self.lists_of_shards(content).await?);
+        Ok(parts.iter().collect())
     }
 
-    async fn add_purged_blocks(&self, content: Cid, blocks: Vec<Cid>) -> Result<(), ClusterError> {
-        Ok(blocking(|| Remembered::Blocks.add(&*self.parts.store, &content, &blocks))?)
+    async fn add_purged_parts(&self, content: Cid, parts: Vec<Part>) -> Result<(), ClusterError> {
+        Ok(blocking(|| purged_parts::add(&*self.parts.store, &content, &parts))?)
     }
 
     async fn purge_here(&self, order: PurgeOrder) -> Result<Purged, ClusterError> {
@@ -96,27 +93,26 @@ impl Takedown for MainCluster {
         }
         let _one_at_a_time = self.purging.lock().await;
         let store = &*self.parts.store;
-        let lists = self.remember_lists(order.cid, order.lists).await?;
-        roots.extend(&lists);
+        let lists = self.lists_of_shards(order.cid).await?;
+        roots.extend(lists.iter().map(|(list, _)| list));
+        self.add_purged_parts(order.cid, lists).await?;
         let mut batch = Batch::new();
         self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
         let mut sparing = self.trash_of_members(both_versions(order.cid)).await?;
-        let lists = self.remember_lists(order.cid, &lists | &sparing.lists).await?;
-        let known = blocking(|| Remembered::Blocks.get(store, &order.cid))?;
-        roots.extend(lists.iter().chain(&known));
-        sparing.parts = &known | &self.stored_shards(&lists).await;
+        let parts = blocking(|| purged_parts::get(store, &order.cid))?;
+        sparing.parts = parts.iter().map(|(cid, _)| cid).collect();
         self.check_collectable().await?;
         self.let_unpins_finish().await;
-        let purged = {
-            *self.sparing.lock() = Some(sparing);
+        let mut purged = {
+            *self.sparing.lock() = Some(sparing.clone());
             let _until_it_ends = Unset(&self.sparing);
-            self.parts.connector.purge(roots).await
+            self.parts.connector.purge(parts.deletable().collect()).await?
         };
-        let mut purged = purged?;
-        let found = std::mem::take(&mut purged.found);
-        blocking(|| Remembered::Blocks.add(store, &order.cid, found.iter().filter(|cid| !known.contains(cid))))?;
-        for root in std::mem::take(&mut purged.kept_by) {
+        if let Some(block) = parts.unexplored().filter(|_| purged.error.is_empty()) {
+            purged.error = unexplored(block);
+        }
+        for root in self.pins_above(std::mem::take(&mut purged.kept_by), &sparing).await? {
             purged.kept_by.extend(self.pins_with(root).await?);
         }
         purged.kept_by = purged.kept_by.into_iter().take(Purged::KEEPERS_MAX).collect();
@@ -163,31 +159,44 @@ impl MainCluster {
         Ok(if requests.is_empty() { vec![root] } else { requests.iter().filter_map(known_as).collect() })
     }
 
-    /// The shards in those of these lists that this peer has.
-    async fn stored_shards(&self, lists: &BTreeSet<Cid>) -> BTreeSet<Cid> {
-        let mut shards = BTreeSet::new();
-        for list in lists {
-            if self.parts.connector.has_block(list).await == Ok(true) {
-                shards.extend(self.sharding.shards_in(list).await.unwrap_or_default());
-            }
-        }
-        shards
-    }
-
-    /// Stores and returns these lists of shards, and those that the pinset, the trash or an earlier purge has for a CID.
-    async fn remember_lists(&self, cid: Cid, mut lists: BTreeSet<Cid>) -> Result<BTreeSet<Cid>, ClusterError> {
+    /// Those that the pinset or the trash has for a CID.
+    async fn lists_of_shards(&self, cid: Cid) -> Result<Vec<Part>, ClusterError> {
         let cids = both_versions(cid);
-        let mut pins = Vec::from_iter(self.feed.removals_of(&cids).await?.into_iter().map(|removed| removed.pin));
-        blocking(|| {
-            for cid in &cids {
-                pins.extend(self.state.requests(cid)?.by_owner.into_values());
-            }
-            lists.extend(pins.iter().filter_map(Whole::of).map(|whole| whole.list));
-            lists.extend(Remembered::Lists.get(&*self.parts.store, &cid)?);
-            Remembered::Lists.add(&*self.parts.store, &cid, &lists)?;
-            Ok(lists)
-        })
+        let mut pins = Vec::new();
+        // The pinset first, because a pin can move from there to the trash.
+        for cid in &cids {
+            pins.extend(self.stored_requests(*cid).await?.by_owner.into_values());
+        }
+        pins.extend(self.feed.removals_of(&cids).await?.into_iter().map(|removed| removed.pin));
+        let mut lists = Vec::from_iter(pins.iter().filter_map(Whole::of).map(|whole| whole.list));
+        // It can have been sharded in several ways, and its own entry names only the last.
+        let is_list =
+            |pin: &&Pin| pin.kind == PinType::ClusterDag && pin.reference.is_some_and(|it| cids.contains(&it));
+        let mut trash = self.whole_trash();
+        while let Some(page) = trash.try_next().await? {
+            lists.extend(page.iter().filter(is_list).map(|pin| pin.cid));
+        }
+        Ok(lists.into_iter().map(|list| (list, Links::OfList)).collect())
     }
+}
+
+/// Follows the links of the parts, as far as one of the stores can read them.
+async fn explore(parts: &mut Parts, mut stores: Stores) {
+    let mut waiting = Vec::from_iter(parts.unread());
+    while !waiting.is_empty() {
+        let step = waiting.split_off(waiting.len().saturating_sub(BLOCKS_AT_ONCE));
+        for (cid, answer) in step.iter().zip(stores.ask(&step).await) {
+            waiting.extend(parts.supply(*cid, answer));
+        }
+    }
+}
+
+fn unexplored(block: Cid) -> String {
+    format!(
+        "no member can read the block {block}, so those below it are not known. Check the CID and `ipfs-cluster-ctl health`, and \
+         repeat the purge. If the block is lost, first run `ipfs-cluster-ctl ipfs gc`, which deletes all that no pin needs, also \
+         the content of the trash"
+    )
 }
 
 /// Ends the sparing, also if the purge is cancelled.
@@ -203,46 +212,27 @@ impl Drop for Unset<'_> {
 struct Purging {
     peer: PeerId,
     result: Purged,
-    /// How many of the blocks that were found it knows.
-    known: usize,
 }
 
 impl Purging {
-    fn at(peer: PeerId) -> Self {
-        Self { peer, result: Purged::default(), known: 0 }
-    }
-
-    fn lacks_some_of(&self, found: &BTreeSet<Cid>) -> bool {
-        self.result.error.is_empty() && self.known < found.len()
-    }
-
-    async fn purge(&mut self, rpc: &Rpc, order: &PurgeOrder, found: &BTreeSet<Cid>) {
-        let at = Target::Peer(self.peer);
-        let purging = async {
-            for page in Vec::from_iter(found.iter().copied()).chunks(SENT_AT_ONCE) {
-                rpc.call::<ClusterRpc::AddPurgedBlocks>(at, (order.cid, page.to_vec())).await?;
-            }
-            rpc.call::<ClusterRpc::PurgeLocal>(at, order.clone()).await
-        };
-        match purging.await {
-            Ok(mut purged) => {
-                purged.removed_blocks += self.result.removed_blocks;
-                self.result = purged;
-                self.known = found.len();
-            }
+    async fn list_parts(&mut self, rpc: &Rpc, content: Cid, parts: &mut Parts) {
+        match rpc.stream::<ClusterRpc::PurgedParts>(Target::Peer(self.peer), content).try_concat().await {
+            Ok(stored) => parts.extend(stored),
             Err(error) => self.fail(&error),
         }
     }
 
-    async fn list_blocks(&mut self, rpc: &Rpc, content: Cid, found: &mut BTreeSet<Cid>) {
-        if !self.result.error.is_empty() {
-            return;
-        }
-        match rpc.stream::<ClusterRpc::PurgedBlocks>(Target::Peer(self.peer), content).try_concat().await {
-            Ok(blocks) => {
-                self.known = self.known.max(blocks.len());
-                found.extend(blocks);
+    async fn purge(&mut self, rpc: &Rpc, order: &PurgeOrder, parts: &Parts) {
+        let at = Target::Peer(self.peer);
+        let purging = async {
+            let mut pages = stream::iter(parts.in_order_of_writing()).chunks(SENT_AT_ONCE).boxed();
+            while let Some(page) = pages.next().await {
+                rpc.call::<ClusterRpc::AddPurgedParts>(at, (order.cid, page)).await?;
             }
+            rpc.call::<ClusterRpc::PurgeParts>(at, order.clone()).await
+        };
+        match purging.await {
+            Ok(purged) => self.result = purged,
             Err(error) => self.fail(&error),
         }
     }
@@ -250,44 +240,6 @@ impl Purging {
     fn fail(&mut self, error: &RpcError) {
         self.result.error =
             if error.is_unknown_call() { UNABLE.into() } else { format!("{error} (repeat the purge later)") };
-    }
-}
-
-#[derive(Clone, Copy)]
-enum Remembered {
-    Lists,
-    Blocks,
-}
-
-impl Remembered {
-    fn prefix(self, content: &Cid) -> Vec<u8> {
-        let kind = match self {
-            Self::Lists => b"purged-list/",
-            Self::Blocks => b"purged-part/",
-        };
-        [&kind[..], &content.hash().to_bytes()].concat()
-    }
-
-    fn get(self, store: &dyn Datastore, content: &Cid) -> Result<BTreeSet<Cid>, StoreError> {
-        let prefix = self.prefix(content);
-        let mut cids = BTreeSet::new();
-        store.scan_prefix(Table::Peer, &prefix, &mut |key, _| {
-            cids.extend(Cid::from_bytes(&key[prefix.len()..]).ok());
-            ControlFlow::Continue(())
-        })?;
-        Ok(cids)
-    }
-
-    fn add<'a>(
-        self,
-        store: &dyn Datastore,
-        content: &Cid,
-        cids: impl IntoIterator<Item = &'a Cid>,
-    ) -> Result<(), StoreError> {
-        let key = |cid: &Cid| [self.prefix(content), cid.to_bytes()].concat();
-        let mut batch = Batch::new();
-        cids.into_iter().for_each(|cid| batch.put(Table::Peer, key(cid), Vec::new()));
-        store.write(batch).and_then(|()| store.sync())
     }
 }
 

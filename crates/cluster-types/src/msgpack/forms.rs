@@ -12,7 +12,7 @@ use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, Links
 use crate::job::JobsReport;
 use crate::metric::nanos;
 use crate::problem::Problem;
-use crate::purge::{PurgeOrder, Purged};
+use crate::purge::{Part, PurgeOrder, Purged};
 use crate::settings::UsedValues;
 use crate::trash::{Removed, TrashQuery};
 use crate::{
@@ -186,7 +186,8 @@ as_json! {
     JobsReport, "list of jobs";
     PurgeOrder, "order to purge";
     Purged, "result of a purge";
-    (Cid, Vec<Cid>), "blocks of purged content";
+    Part, "part of purged content";
+    (Cid, Vec<Part>), "parts of purged content";
     Fact, "question";
     (Cid, Owner), "name of a request";
     Option<Removed>, "entry of the trash";

@@ -23,8 +23,10 @@ impl Text for cluster_types::purge::Purged {
     fn text(&self) -> String {
         let peer =
             self.peer.filter(|_| self.peername.is_empty()).map_or(self.peername.clone(), |peer| peer.to_string());
+        let counts = format!("blocks: {} deleted, {} kept", self.removed_blocks, self.kept_blocks);
         let result = match self.error.as_str() {
-            "" => format!("blocks: {} deleted, {} kept", self.removed_blocks, self.kept_blocks),
+            "" => counts,
+            error if self.removed_blocks + self.kept_blocks > 0 => format!("{counts} | FAILED: {error}"),
             error => format!("FAILED: {error}"),
         };
         let unnamed = (self.kept_blocks > 0 && self.kept_by.is_empty())

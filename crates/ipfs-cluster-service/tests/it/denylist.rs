@@ -149,6 +149,50 @@ fn has_bytes(place: &Place, bytes: &[u8]) -> bool {
     files.flat_map(|file| std::fs::read(file.path())).any(|file| file.windows(bytes.len()).any(|part| part == bytes))
 }
 
+/// Changes the block that was stored last in each segment.
+fn damage_root(place: &Place) {
+    for segment in std::fs::read_dir(place.path().join("embedded/segments")).expect("listed") {
+        let path = segment.expect("a file").path();
+        let mut bytes = std::fs::read(&path).expect("read");
+        *bytes.last_mut().expect("the root") ^= 1;
+        std::fs::write(path, bytes).expect("written");
+    }
+}
+
+#[test]
+fn proc_a_purge_fails_and_keeps_a_damaged_root_that_no_member_can_read() {
+    let (places, peers) = cluster(&[&service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let cid = add_at(&peers[0], &places, &content);
+    damage_root(&places[0]);
+
+    for _ in 0..2 {
+        let run = peers[0].ctl(&["deny", "purge", &cid]);
+        assert!(run.code == 3 && run.stdout.contains(&format!("no member can read the block {cid}")), "{run:?}");
+    }
+    damage_root(&places[0]);
+
+    assert_eq!(peers[0].ctl(&["deny", "purge", &cid]).code, 0);
+    assert!(content.chunks(262_144).all(|chunk| !has_bytes(&places[0], &chunk[..100])));
+}
+
+#[test]
+fn proc_a_purge_finds_the_leaves_of_a_refused_upload_by_the_parts_of_an_earlier_one() {
+    let (places, mut peers) = cluster(&[&service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let cid = add_at(&peers[0], &places, &content);
+    deny(&peers[0], &["add", &cid]);
+    assert_eq!(peers[0].ctl(&["deny", "purge", &cid]).code, 0);
+    assert_ne!(peers[0].ctl(&["add", places[0].path().join("file").to_str().expect("a path")]).code, 0);
+    peers[0].stop();
+    let again = peers[0].again();
+
+    let run = again.ctl(&["deny", "purge", &cid]);
+
+    assert_eq!(run.code, 0, "{run:?}");
+    assert!(content.chunks(262_144).all(|chunk| !has_bytes(&places[0], &chunk[..100])));
+}
+
 #[test]
 fn proc_a_purge_deletes_the_bytes_everywhere_and_keeps_those_of_other_pins_and_of_the_trash() {
     let (places, peers) = cluster(&[&service, &service], |_| {});
@@ -297,13 +341,8 @@ fn proc_a_purge_spares_a_block_to_which_the_trash_leads_through_another_member()
 
     let run = peers[0].ctl(&["deny", "purge", &cid]);
 
-    assert!(run.code == 3 && run.stdout.contains("2 deleted, 1 kept"), "{run:?}");
-    for segment in std::fs::read_dir(places[0].path().join("embedded/segments")).expect("listed") {
-        let path = segment.expect("a file").path();
-        let mut bytes = std::fs::read(&path).expect("read");
-        *bytes.last_mut().expect("the root") ^= 1;
-        std::fs::write(path, bytes).expect("written");
-    }
+    assert!(run.code == 3 && run.stdout.contains(&format!("2 deleted, 1 kept\n    > kept for {trashed}\n")), "{run:?}");
+    damage_root(&places[0]);
     let run = peers[0].ctl(&["deny", "purge", &cid]);
     assert!(run.code == 3 && run.stdout.contains("a peer cannot show what it has"), "{run:?}");
     assert!(has_bytes(&places[1], &content[..100]) && !has_bytes(&places[1], &content[299_900..]));
@@ -390,7 +429,8 @@ fn proc_a_purge_deletes_the_bytes_that_a_collection_has_left_in_a_segment() {
     until(&peers[0], &["ipfs", "gc"], |removed| removed.contains("bafk"));
     assert!(has_bytes(&places[0], &content));
 
-    assert_eq!(peers[0].ctl(&["deny", "purge", &cid]).code, 0);
+    let run = peers[0].ctl(&["deny", "purge", &cid]);
 
+    assert!(run.code == 3 && run.stdout.contains(&format!("no member can read the block {cid}")), "{run:?}");
     assert!(!has_bytes(&places[0], &content) && get(&peers[0], &format!("/ipfs/{kept}")) == other);
 }

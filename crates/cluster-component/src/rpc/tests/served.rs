@@ -21,7 +21,7 @@ use cluster_types::job::{Job, JobsReport};
 use cluster_types::msgpack::Unpack;
 use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::problem::{Diagnosis, Problem};
-use cluster_types::purge::{PurgeOrder, Purged};
+use cluster_types::purge::{Part, PurgeOrder, Purged};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::settings::{SettingsChange, SettingsReport, UsedValues};
@@ -256,8 +256,8 @@ component! {
     Takedown {}
     later purge(Cid) -> Answer<Vec<Purged>>;
     later purge_here(PurgeOrder) -> Answer<Purged>;
-    later purged_blocks(Cid) -> Answer<Vec<Cid>>;
-    later add_purged_blocks(Cid, Vec<Cid>) -> Answer<()>;
+    later purged_parts(Cid) -> Answer<Vec<Part>>;
+    later add_purged_parts(Cid, Vec<Part>) -> Answer<()>;
     later take_over_block(Cid) -> Option<Bytes>;
     later hand_over_block(Cid) -> Answer<Bytes>;
     now whole_trash() -> PageStream<Pin, ClusterError>;
