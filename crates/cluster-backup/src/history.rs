@@ -15,7 +15,7 @@
 //!
 //! All values are JSON. PLACE is a hash of how a peer reaches a location. Places with a record of the same latest backup stand for
 //! the same location, and each backup carries their records over to its own. From then on, those count for the location. The
-//! older ones stay at their place, because it can be a copy that still has the backups.
+//! older ones stay at their place, because it can be a copy that still has the backups. So a job changes no other place.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -126,7 +126,7 @@ pub(crate) struct Survey {
 #[derive(Default)]
 struct Latest {
     sequence: u64,
-    /// Those that have a record of it.
+    /// Those that have a record of it. If that of this peer has one, it has carried over the others, and is the only one.
     places: Vec<String>,
 }
 
@@ -276,9 +276,12 @@ impl<M: Memory> History<M> {
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
         let latest = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id));
         let latest = latest.map(|it| Latest { sequence: it.sequence(), places: after.places_of(&it.id) });
-        let latest = latest.unwrap_or_default();
+        let mut latest = latest.unwrap_or_default();
         let mut places = self.own_places(&after);
         places.extend(latest.places.iter().filter(|place| **place != self.place).cloned());
+        if latest.places.contains(&self.place) {
+            latest.places = vec![self.place.clone()];
+        }
         let vanished = places.iter().flat_map(|place| {
             let mut made = before.made(place);
             made.retain(|(id, made)| latest.counts(place, made) && after.places_of(id).contains(place));
@@ -361,6 +364,19 @@ impl<M: Memory> History<M> {
         self.change([edit(self.key_of(&backup.id), Some(made))].into_iter().chain(over).collect()).await
     }
 
+    /// Fails if only other places have the records of the location. They would miss what is removed, or be a copy that still has it.
+    pub(crate) fn check_has_records(&self, survey: &Survey) -> Result<()> {
+        let places = &survey.latest.places;
+        if places.is_empty() || places.iter().any(|place| self.is_own(place)) {
+            return Ok(());
+        }
+        Err(Error::Invalid(
+            "nothing was pruned, because the latest backup was made at another path or endpoint, and this can be a copy (run \
+             `ipfs-cluster-ctl backup create` first, or prune at the peer that has made it)"
+                .into(),
+        ))
+    }
+
     /// Call this before backups are removed.
     pub(crate) async fn forget(&self, ids: impl Iterator<Item = &str>, survey: &Survey) -> Result<()> {
         let ids = Vec::from_iter(ids);
@@ -371,7 +387,8 @@ impl<M: Memory> History<M> {
         };
         let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_these(it.damaged), ..it });
         let vanished = Some(without_these(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
-        let keys = ids.iter().flat_map(|id| survey.places.iter().map(move |place| made_key(id, place)));
+        let places = Vec::from_iter(survey.places.iter().filter(|place| self.is_own(place)));
+        let keys = ids.iter().flat_map(|id| places.iter().map(move |place| made_key(id, place)));
         let mut edits = Vec::from_iter(keys.map(|key| (key, None)));
         edits.extend([edit(key_at(&self.place, "checked"), checked), edit(key_at(&self.place, "vanished"), vanished)]);
         self.change(edits).await
@@ -404,6 +421,10 @@ impl<M: Memory> History<M> {
 
     pub(crate) async fn set_restorable(&self, found: Restorable) -> Result<()> {
         self.change(vec![edit(Restorable::KEY.into(), Some(found).filter(|found| found.pins > 0))]).await
+    }
+
+    fn is_own(&self, place: &str) -> bool {
+        self.place == place || self.former.as_deref() == Some(place)
     }
 
     fn key_of(&self, id: &str) -> String {

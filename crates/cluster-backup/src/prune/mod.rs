@@ -34,6 +34,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     // The backups are listed before the packs, so that the catalog has all packs of the pins that are seen.
     let survey = history.survey(&job.bucket).await?;
     survey.check_is_ours(&job.bucket).await?;
+    history.check_has_records(&survey)?;
     if let Some((id, _)) = survey.vanished.last() {
         return Err(Error::Invalid(format!(
             "nothing was pruned, because the backup {id} has vanished, and its content would go too (put it back, or accept its loss \

@@ -213,6 +213,25 @@ async fn a_prune_of_a_copy_leaves_the_records_of_the_original() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_is_pruned_only_once_a_backup_has_begun_there_and_the_original_stays_known() {
+    let world = World::with(&[1]);
+    let id = world.create(1).await.unwrap().id;
+    world.create(1).await.unwrap();
+    let copy = world.fork();
+    let other = History { place: "other".into(), ..world.history() };
+    let refused = crate::prune::run(&copy.job(0).0, &other, keeping_one()).await.unwrap_err();
+    assert!(refused.to_string().contains("this can be a copy"), "{refused}");
+    // As in a location that is full.
+    other.begin("failed", &other.survey(&copy.bucket(0)).await.unwrap(), false).await.unwrap();
+
+    crate::prune::run(&copy.job(0).0, &other, keeping_one()).await.unwrap();
+
+    assert_eq!((copy.finished().await.len(), other.survey(&copy.bucket(0)).await.unwrap().vanished), (1, vec![]));
+    world.bucket(0).delete(&manifest::path(&id, MANIFEST)).await.unwrap();
+    assert_eq!(world.history().survey(&world.bucket(0)).await.unwrap().vanished, [(id, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backup_that_was_pruned_at_another_address_is_not_missed() {
     let world = World::with(&[1]);
     world.create(1).await.unwrap();
