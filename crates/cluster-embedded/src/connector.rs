@@ -281,9 +281,7 @@ impl LocalBlocks for OwnBlocks {
 #[async_trait]
 impl Component for Embedded {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        if self.node.config.gc_watermark > 0 {
-            self.start_upkeep(tasks);
-        }
+        self.start_upkeep(tasks);
         tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
         if !self.node.config.disks.is_empty() {
             tasks.spawn_until_stopped("ipfs lost disks", Arc::clone(&self.node).watch_disks());

@@ -51,14 +51,10 @@ impl Node {
     }
 
     /// Call this before a pin is removed. A copy that moves to other peers gets no grace. In a cluster, an unpin can
-    /// arrive before the setting that gives it one.
+    /// arrive before the setting that gives it one. Automatic collections can be turned on while it lasts.
     pub(crate) fn begin_grace(&self, root: &Cid) -> Result<(), BlockError> {
         let moves = || self.own.wanted.as_ref().is_some_and(|wanted| matches!(wanted.pinset.contains(root), Ok(true)));
-        if self.own.wanted.is_none() && self.own.unpin_grace.get().is_zero()
-            || self.config.gc_watermark == 0
-            || !self.store.knows(root)?
-            || moves()
-        {
+        if self.own.wanted.is_none() && self.own.unpin_grace.get().is_zero() || !self.store.knows(root)? || moves() {
             return Ok(());
         }
         let mut batch = Batch::new();

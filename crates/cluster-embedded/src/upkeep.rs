@@ -51,6 +51,9 @@ impl Embedded {
         let clock = &self.node.clock;
         let grace = GraceExpiry { connector: Arc::clone(self), pause: LOOK_EVERY };
         tasks.spawn_worker("ipfs-grace", clock, Backoff::fixed(GRACE_LOOK_EVERY), Box::new(grace));
+        if self.node.config.gc_watermark == 0 {
+            return;
+        }
         let collector = Collector { connector: Arc::clone(self), left: None, has_pinset: false };
         // If a block cannot be read, each collection fails, after it has read many others.
         tasks.spawn_worker("ipfs-gc", clock, Backoff::new(LOOK_EVERY * 2, LOOK_AGAIN_MAX), Box::new(collector));

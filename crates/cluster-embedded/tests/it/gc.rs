@@ -284,9 +284,9 @@ async fn collections_and_pins_do_not_block_each_other() {
 }
 
 #[tokio::test]
-async fn automatic_collection_waits_a_day_after_an_unpin() {
+async fn automatic_collection_waits_a_day_after_an_unpin_also_if_it_was_off_then() {
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
-    let made = node_with(config.clone(), None, None);
+    let made = node_with(EmbeddedConfig { gc_watermark: 0, ..config.clone() }, None, None);
     let (root, blocks) = file(&bytes(30, 880_000));
     put(&made.node, &blocks).await;
     made.node.pin(&recursive(root), None).await.expect("pinned");
