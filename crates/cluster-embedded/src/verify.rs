@@ -187,14 +187,14 @@ impl Node {
         self.blocking(look).await
     }
 
-    /// Looks for lost segments, and traces damage, for as long as it is polled.
+    /// Looks for lost and unreadable segments, and traces damage, for as long as it is polled.
     pub(crate) async fn watch_for_damage(self: Arc<Self>) {
-        if let Err(error) = self.blocking(|node| node.store.try_segments()).await {
-            tracing::warn!(%error, "cannot check that all segments of the embedded IPFS node can be opened");
-        }
         loop {
             let begun = self.clock.now().mono;
-            let looked = self.blocking(|node| node.store.check_segments().and(node.store.retry_unindexed())).await;
+            let look = |node: &Self| {
+                node.store.try_segments().and(node.store.check_segments()).and(node.store.retry_unindexed())
+            };
+            let looked = self.blocking(look).await;
             if let Err(error) = looked.and(self.trace().await) {
                 tracing::warn!(%error, "cannot check the blocks of the embedded IPFS node; retrying");
             }

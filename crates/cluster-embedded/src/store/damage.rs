@@ -191,11 +191,7 @@ impl Blockstore {
     /// Tries to open each segment, so that one with a wrong owner or mode is [reported](Self::unreadable_segment) before it
     /// is needed.
     pub(crate) fn try_segments(&self) -> Result<(), BlockError> {
-        for (number, _) in self.index.lengths()? {
-            if self.files.get(number).is_ok() {
-                self.files.close(number);
-            }
-        }
+        self.index.lengths()?.into_keys().for_each(|number| drop(self.files.open(number)));
         Ok(())
     }
 

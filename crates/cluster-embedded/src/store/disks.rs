@@ -124,13 +124,15 @@ impl Disk {
         *self.marker.lock() = Some(Arc::new(marker));
     }
 
-    /// Notices it if the disk is gone or hangs, or another disk or an older state is in its place.
+    /// Notices it if the disk is gone, hangs or is closed to this user, or another disk or an older state is in its place.
     pub(super) fn check_marker(&self) {
         let Some(marker) = self.marker.lock().clone() else { return };
         match self.is_the_same(&marker) {
             Ok(true) => {}
             Ok(false) => self.lose("another disk, or another state of it, is in its place".into()),
-            Err(error) if is_loss(&error) => self.lose(format!("{}: {error}", marker.path.display())),
+            Err(error) if is_loss(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
+                self.lose(format!("{}: {error}", marker.path.display()))
+            }
             Err(_) => {}
         }
     }

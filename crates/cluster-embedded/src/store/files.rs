@@ -46,16 +46,22 @@ impl Files {
         let closes = open.closes;
         // No file is opened or closed under the lock: a disk that hangs must not hold up reads of the others.
         drop(open);
-        let opened = self.disks.with_file(segment, Calls::open);
+        let file = Arc::new(self.open(segment)?);
         let mut open = self.open.lock();
-        open.refused.remove(&segment);
-        open.refused.extend(opened.as_ref().is_err_and(|error| !is_loss(error)).then_some(segment));
-        let file = Arc::new(opened?);
         let oldest = open.files.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
         let evicted = oldest.filter(|_| open.files.len() >= OPEN_MAX).and_then(|number| open.files.remove(&number));
         let replaced = (open.closes == closes).then(|| open.files.insert(segment, (Arc::clone(&file), now)));
         drop((open, evicted, replaced));
         Ok(file)
+    }
+
+    /// Opens the file anew, and notes whether that is refused. One that is open already can be closed at any time.
+    pub(super) fn open(&self, segment: u32) -> io::Result<DiskFile> {
+        let opened = self.disks.with_file(segment, Calls::open);
+        let mut open = self.open.lock();
+        open.refused.remove(&segment);
+        open.refused.extend(opened.as_ref().is_err_and(|error| !is_loss(error)).then_some(segment));
+        opened
     }
 
     /// Reads a part of a segment. Once the file is open, any error is one of its disk, whatever number the file system gives it.
@@ -73,7 +79,7 @@ impl Files {
     pub(super) fn refusal(&self) -> Option<String> {
         let refused = self.open.lock().refused.clone();
         refused.into_iter().find_map(|segment| {
-            let error = self.get(segment).err().filter(|error| !is_loss(error))?;
+            let error = self.open(segment).err().filter(|error| !is_loss(error))?;
             Some(format!(
                 "{NOT_KNOWN} which copies are whole, because the blocks in {} cannot be read: {error} (check its owner \
                  and its mode)",
