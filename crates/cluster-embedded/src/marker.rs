@@ -38,7 +38,7 @@ pub(crate) enum MarkerError {
     Store(#[from] StoreError),
 }
 
-/// The empty row in [`Table::BlockMeta`] of a datastore that was new when its folder was not.
+/// The empty row in [`Table::BlockMeta`] of a datastore that was new when its folder was not, until it has seen all listed disks.
 pub(crate) const ADOPTS: &str = "adopts";
 
 /// Checks that the folder is the one that the datastore describes, and changes nothing if it is not. Creates a new

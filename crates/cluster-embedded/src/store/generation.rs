@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-pub(super) const OLDER: &str = "it is in an older state than the peer has left it in. If the newer one is lost, \
+const OLDER: &str = "it is in an older state than the peer has left it in. If the newer one is lost, \
                      `ipfs-cluster-service embedded rebuild` accepts this one";
 
 /// The content of the file: `ID NUMBER`.
@@ -86,6 +86,16 @@ pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool
     }
     *disk.generation.lock() = found.filter(|_| !is_older);
     Ok(is_older)
+}
+
+/// Why a lost disk that has returned cannot be used. Two disks with one ID would make each other look older.
+pub(super) fn refusal(disks: &Disks, disk: &Disk, index: &Index) -> Result<Option<String>, BlockError> {
+    if is_older(disks, disk, index)? {
+        return Ok(Some(OLDER.into()));
+    }
+    let id = disk.id();
+    let twin = disks.all.iter().find(|other| !other.is_lost() && id.is_some() && other.id() == id);
+    Ok(twin.map(|twin| format!("a copy of the disk {} is in its place", twin.name())))
 }
 
 /// Has these segments of a disk read again if the index does not know its state: the index was built without the disk, or is older. It can
@@ -165,6 +175,20 @@ impl Blockstore {
                 Err(error) => tracing::debug!(%error, disk = %disk.name(), "cannot record the state of a disk"),
             }
         }
+        if let Err(error) = self.end_adoption() {
+            tracing::debug!(%error, "cannot record that the datastore knows all disks");
+        }
+    }
+
+    /// Once a new datastore knows the listed disks, any other ID shows that it has gone back to an older state.
+    fn end_adoption(&self) -> Result<(), BlockError> {
+        if !self.index.adopts_disks()? || self.lost_disk().is_some() {
+            return Ok(());
+        }
+        for found in self.disks.all.iter().filter_map(|disk| disk.generation.lock().clone()) {
+            self.index.set_generation(&found.coming_id(), found.number)?;
+        }
+        Ok(self.index.end_adoption()?)
     }
 
     fn advance_generation(&self, disk: &Disk) -> Result<(), BlockError> {

@@ -63,6 +63,13 @@ impl Index {
         Ok(self.store.get(Table::BlockMeta, crate::marker::ADOPTS.as_bytes())?.is_some())
     }
 
+    pub(super) fn end_adoption(&self) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        batch.delete(Table::BlockMeta, crate::marker::ADOPTS);
+        self.store.write(batch)?;
+        self.store.sync()
+    }
+
     pub(super) fn set_generation(&self, id: &str, number: u64) -> Result<(), StoreError> {
         let mut batch = Batch::new();
         batch.put(Table::BlockMeta, [GENERATION, id.as_bytes()].concat(), number.to_be_bytes().to_vec());

@@ -33,13 +33,13 @@ impl Blockstore {
         Vec::from_iter(self.disks.all.iter().filter_map(|disk| disk.calls.hang()))
     }
 
-    /// Uses a lost disk again if it has its marker, and is not in an older state. Returns whether it does.
+    /// Uses a lost disk again if it has its marker, and is neither in an older state nor a copy of another. Returns whether it does.
     pub(crate) fn take_back(&self, at: usize, marker: Result<Marker, Unusable>) -> Result<bool, BlockError> {
         let disk = &self.disks.all[at];
         // Until the index knows all its blocks, it is not known what they link to.
         let _no_collection = lock(&self.collecting);
         let marker = match marker {
-            Ok(_) if generation::is_older(&self.disks, disk, &self.index)? => Err(Unusable(generation::OLDER.into())),
+            Ok(_) if let Some(reason) = generation::refusal(&self.disks, disk, &self.index)? => Err(Unusable(reason)),
             marker => marker,
         };
         let Ok(marker) = marker.map_err(|reason| disk.stays_lost(reason)) else { return Ok(false) };

@@ -9,7 +9,7 @@ use cluster_datastore::MemoryStore;
 use cluster_embedded::{DiskConfig, Embedded, EmbeddedConfig, Parts, Repository};
 use cluster_testkit::{ManualClock, TokioSpawn, eventually};
 use cluster_types::Cid;
-use cluster_types::store::{DatastoreRead, Table};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, DatastoreReadExt, Table};
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -218,6 +218,71 @@ async fn the_loss_of_the_datastore_is_noted_also_while_the_disk_with_the_blocks_
     let made = reopen_with(config, folder, Arc::new(cluster_datastore::MemoryStore::new()));
 
     assert!(made.folder.path().join("pins-lost").exists());
+}
+
+#[tokio::test]
+async fn a_datastore_that_has_replaced_a_lost_one_is_recognized_as_older_by_a_later_disk() {
+    let shelf = Shelf::new();
+    let (first, both) = (shelf.config("0", &["20MB"]), shelf.config("0", &["20MB", "40MB"]));
+    let (folder, _lost) = stopped(filled(first.clone(), 2).await).await;
+    let away = shelf.unmount(0);
+    fs::remove_dir(shelf.disk(0)).expect("removed");
+    let made = reopen_with(first.clone(), folder, Arc::new(MemoryStore::new()));
+    shelf.mount(0, &away);
+    let (folder, store) = stopped(restarted(restarted(made, first.clone()).await, first).await).await;
+    assert!(!folder.path().join("pins-older").exists());
+    let mut rows = Batch::new();
+    for (key, row) in store.page(Table::BlockMeta, std::ops::Bound::Unbounded, 1_000).expect("read") {
+        rows.put(Table::BlockMeta, key, row);
+    }
+    let older = Arc::new(MemoryStore::new());
+    older.write(rows).expect("copied");
+    let made = reopen_with(both, folder, store);
+    let (folder, _newer) = stopped(made).await;
+    // Only the later disk shows it.
+    fs::remove_file(shelf.disk(0).join("generation")).expect("removed");
+
+    let made = reopen_with(shelf.config("0", &["20MB", "40MB"]), folder, older);
+
+    assert!(made.folder.path().join("pins-older").exists());
+}
+
+#[tokio::test]
+async fn a_copy_of_one_disk_is_not_taken_for_another_that_is_away() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let made = filled(config.clone(), 8).await;
+    // This records the state of the disks, so that the copy is not an older one.
+    made.node.repo_gc().await.expect("collected");
+    let away = shelf.unmount(1);
+    let copying = Command::new("cp").arg("-aT").args([shelf.disk(0), shelf.disk(1)]).status();
+    assert!(copying.expect("cp runs").success());
+
+    until(&made, async || warnings(&made).await.contains("a copy of the disk")).await;
+
+    fs::remove_dir_all(shelf.disk(1)).expect("removed");
+    shelf.mount(1, &away);
+    until_all_are_back(&made).await;
+    assert_eq!(missing(&restarted(made, config).await, 8).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_segment_that_can_no_longer_be_opened_is_reported_before_it_is_read() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let made = restarted(filled(config.clone(), 2).await, config).await;
+    let segment = segments(&shelf.disk(0)).remove(0);
+    let looks = std::cell::Cell::new(0);
+
+    until(&made, async || {
+        looks.update(|looks| looks + 1);
+        if looks.get() == 20 {
+            // A link to itself fails to open also for a user whom no mode keeps out.
+            fs::remove_file(&segment).and_then(|()| std::os::unix::fs::symlink(&segment, &segment)).expect("linked");
+        }
+        warnings(&made).await.contains("check its owner")
+    })
+    .await;
 }
 
 #[tokio::test]
