@@ -2,6 +2,7 @@
 //! shards.
 
 use super::MainCluster;
+use crate::census::stores::describe_unsure;
 use crate::usage::known;
 use cluster_component::component::Pins;
 use cluster_component::errors::{ClusterError, StateError};
@@ -34,6 +35,11 @@ impl MainCluster {
         if pin.as_ref().is_some_and(lacks_list) {
             explanation.summary = "The content is not kept: unpin it, and pin or add it again.".into();
             explanation.peers.iter_mut().for_each(|peer| peer.advice.clear());
+        }
+        let mut holders = status.peer_map;
+        holders.retain(|_, at| at.status.intersects(TrackerStatus::PINNED | TrackerStatus::SHARDED));
+        if let Some(peer) = self.census.unsure(holders.into_keys().collect()).await.unproven.first() {
+            explanation.summary = format!("{} But {}.", explanation.summary, describe_unsure(&self.roster.title(peer)));
         }
         if let Err(denied) = self.parts.connector.check_allowed(&cid) {
             explanation.summary = format!("{} At this peer, {denied}.", explanation.summary);
