@@ -5,15 +5,22 @@ use cluster_types::integrity::StoredLinks;
 use cluster_types::purge::{Links, Part};
 use std::collections::BTreeMap;
 
+/// dag-pb, dag-cbor and dag-json.
+const CODECS_WITH_LINKS: [u64; 3] = [0x70, 0x71, 0x0129];
+
 /// The known blocks of some content, with those of its shards. This takes about 150 bytes of memory for each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Parts(BTreeMap<Cid, Links>);
 
 impl Parts {
-    /// Adds the root, unless it is known in either version of its CID.
+    /// Adds the root, unless it was read in either version of its CID. Stores know a block only by its hash, so a root that is
+    /// named as a raw block can have links too.
     pub fn add_root(&mut self, root: Cid) {
-        if root.other_version().is_none_or(|other| !self.0.contains_key(&other)) {
+        if root.other_version().is_none_or(|other| self.0.get(&other) != Some(&Links::Known)) {
             self.add(root, Links::Unknown);
+        }
+        if root.is_raw() {
+            self.extend(CODECS_WITH_LINKS.map(|codec| (root.with_codec(codec), Links::Optional)));
         }
     }
 
@@ -132,11 +139,23 @@ mod tests {
     }
 
     #[test]
+    fn a_root_that_is_named_as_a_raw_block_is_read_with_the_other_codecs() {
+        let mut parts = Parts::default();
+
+        parts.add_root(block(0x55, 1));
+
+        assert!(parts.unread().any(|cid| cid == block(0x70, 1)) && parts.unexplored().is_none());
+        let version_0 = block(0x70, 1).other_version().expect("version 0");
+        parts.add_root(version_0);
+        assert_eq!(parts.unexplored(), Some(version_0));
+    }
+
+    #[test]
     fn a_missing_list_of_shards_is_no_doubt() {
         let (_, mut parts) = file();
         let list = block(0x71, 4);
 
-        parts.extend([(list, Links::OfList)]);
+        parts.extend([(list, Links::Optional)]);
 
         assert_eq!((Vec::from_iter(parts.unread()), parts.unexplored()), (vec![list], None));
     }

@@ -26,6 +26,12 @@ impl Cid {
         self.codec() == 0x55
     }
 
+    /// The CID of version 1 that has the same hash.
+    #[must_use]
+    pub fn with_codec(&self, codec: u64) -> Self {
+        Self(::cid::Cid::new_v1(codec, *self.hash()))
+    }
+
     /// Reads the binary form.
     ///
     /// # Errors

@@ -19,8 +19,8 @@ pub type Part = (Cid, Links);
 /// What is known of the links of a [`Part`]. The greater value counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Links {
-    /// It is a list of shards that was not read. The root leads to the same content, so it may be missing.
-    OfList,
+    /// It was not read, and need not exist: a list of shards, or the root with another codec.
+    Optional,
     /// It was not read.
     Unknown,
     /// They are parts too.

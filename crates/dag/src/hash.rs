@@ -229,6 +229,13 @@ pub fn count_valid(blocks: &[crate::Block]) -> usize {
     blocks.iter().take_while(is_valid).count()
 }
 
+/// Whether unrelated content has this block in common: the empty block, or an empty directory, file, CBOR map or JSON object.
+#[must_use]
+pub fn is_common(cid: &Cid) -> bool {
+    const BLOCKS: [&[u8]; 5] = [b"", b"\x0a\x02\x08\x01", b"\x0a\x04\x08\x02\x18\x00", b"\xa0", b"{}"];
+    BLOCKS.iter().any(|block| verify(cid, block))
+}
+
 /// Whether these bytes match the CID. Returns `false` if the hash function is not known.
 #[must_use]
 pub fn verify(cid: &Cid, data: &[u8]) -> bool {

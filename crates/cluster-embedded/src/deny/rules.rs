@@ -23,10 +23,6 @@ const HASHED_DEPTH_MAX: usize = 64;
 /// So many bytes of a double hash are kept.
 const DIGEST_BYTES: usize = 16;
 
-/// Blocks that unrelated content has in common, and that have got into published lists by mistake: the empty block, and
-/// an empty directory, file, CBOR map and JSON object. As in Kubo, they cannot be denied.
-const COMMON_BLOCKS: [&[u8]; 5] = [b"", b"\x0a\x02\x08\x01", b"\x0a\x04\x08\x02\x18\x00", b"\xa0", b"{}"];
-
 /// What a path begins with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Root {
@@ -186,8 +182,8 @@ impl Rules {
             names.match_indices('/').take(HASHED_DEPTH_MAX).flat_map(|(end, _)| self.hashed_rules(root, &names[..end]));
         let hashed = folders.filter(|verdict| !verdict.allows).chain(self.hashed_rules(root, names));
         let verdict = plain.map(|rule| &rule.verdict).chain(hashed).max().copied()?;
-        let is_common = |cid| COMMON_BLOCKS.iter().any(|block| dag::hash::verify(cid, block));
-        (!matches!(root, Root::Content(cid) if is_common(cid))).then_some(verdict)
+        // As in Kubo: these have got into published lists by mistake.
+        (!matches!(root, Root::Content(cid) if dag::hash::is_common(cid))).then_some(verdict)
     }
 
     fn hashed_rules(&self, root: &Root, names: &str) -> Vec<&Verdict> {

@@ -1,7 +1,7 @@
 //! The parts of purged content, which outlive its blocks, so that a repetition finds those that have stayed or returned.
 //!
 //! ```text
-//! peer   "purged-part/" multihash CID   empty: its links are not known; 1: they are; 2: an unread list of shards
+//! peer   "purged-part/" multihash CID   empty: its links are not known; 1: they are; 2: nor are they needed
 //! ```
 
 use cluster_core::purge::Parts;
@@ -40,14 +40,14 @@ fn encode(links: Links) -> Vec<u8> {
     match links {
         Links::Unknown => Vec::new(),
         Links::Known => vec![1],
-        Links::OfList => vec![2],
+        Links::Optional => vec![2],
     }
 }
 
 fn decode(row: &[u8]) -> Links {
     match row {
         [1] => Links::Known,
-        [2] => Links::OfList,
+        [2] => Links::Optional,
         _ => Links::Unknown,
     }
 }

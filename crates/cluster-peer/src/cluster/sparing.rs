@@ -90,7 +90,7 @@ impl MainCluster {
             match (walk.next().await?, walk.doubt()) {
                 (_, Some(Doubt::Anything(pin) | Doubt::Trash(pin))) => Err(ClusterError::Invalid(format!(
                     "nothing was deleted, because {pin} in the trash can need these blocks, and a peer cannot show what it has of \
-                     it: see `ipfs-cluster-ctl health`. A Go peer never can, nor a Kubo without pins: then run \
+                     it: see `ipfs-cluster-ctl health`. A Go peer never can, nor a Kubo that has no pins or denies it: then run \
                      `ipfs-cluster-ctl ipfs gc`, which also deletes the content of the trash"
                 ))),
                 (Some(blocks), _) => {

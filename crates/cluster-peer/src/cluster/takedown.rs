@@ -34,6 +34,11 @@ const OUTSIDE: &str = "it is a follower or not trusted, so it cannot see what th
 const UNABLE: &str = "it is a Go peer or an earlier build, or does not trust this peer: run `ipfs-cluster-ctl ipfs gc`, \
                       which also deletes the content of the trash";
 
+const RETURNING: &str = "its blocks keep returning, by uploads or from outside of the cluster (repeat the purge later)";
+
+/// The second round deletes what readers have copied during the first, and the third shows that nothing is left.
+const ROUNDS_MAX: usize = 3;
+
 /// The blocks in one call, which a member syncs.
 const SENT_AT_ONCE: usize = 4_096;
 
@@ -60,9 +65,10 @@ impl Takedown for MainCluster {
         }
         parts.add_root(cid);
         explore(&mut parts, Stores::new(&self.census, voters.iter().map(|member| member.peer))).await;
-        voters.retain(|member| member.result.error.is_empty());
         let order = PurgeOrder { cid, by: rpc.me() };
-        join_all(voters.iter_mut().map(|member| member.purge(rpc, &order, &parts))).await;
+        join_all(voters.iter_mut().map(|member| member.store_parts(rpc, cid, &parts))).await;
+        voters.retain(|member| member.result.error.is_empty());
+        delete_until_gone(rpc, &order, &mut voters).await;
         let named = |Purging { peer, mut result }| {
             result.peer = Some(peer);
             result.peername = self.roster.name_of(&peer);
@@ -87,17 +93,20 @@ impl Takedown for MainCluster {
         }
         self.parts.consensus.wait_for_sync().await?;
         self.catch_up_with(order.by).await?;
-        let mut roots = both_versions(order.cid);
+        let roots = both_versions(order.cid);
         if blocking(|| roots.iter().any(|cid| self.state.contains(cid) != Ok(false))) {
             return Err(ClusterError::NotReady(PINNED_AGAIN));
         }
         let _one_at_a_time = self.purging.lock().await;
         let store = &*self.parts.store;
         let lists = self.lists_of_shards(order.cid).await?;
-        roots.extend(lists.iter().map(|(list, _)| list));
+        let mut removals = self.feed.removals_of(&roots).await?;
+        // The entry of a part belongs to other content.
+        removals.retain(|removed| !removed.pin.kind.is_part());
+        removals.extend(self.feed.removals_of(&Vec::from_iter(lists.iter().map(|(list, _)| *list))).await?);
         self.add_purged_parts(order.cid, lists).await?;
         let mut batch = Batch::new();
-        self.feed.removals_of(&roots).await?.iter().for_each(|removed| trash::hide(&mut batch, removed));
+        removals.iter().for_each(|removed| trash::hide(&mut batch, removed));
         blocking(|| store.write(batch).and_then(|()| store.sync()))?;
         let mut sparing = self.trash_of_members(both_versions(order.cid)).await?;
         let parts = blocking(|| purged_parts::get(store, &order.cid))?;
@@ -107,7 +116,7 @@ impl Takedown for MainCluster {
         let mut purged = {
             *self.sparing.lock() = Some(sparing.clone());
             let _until_it_ends = Unset(&self.sparing);
-            self.parts.connector.purge(parts.deletable().collect()).await?
+            self.parts.connector.purge(parts.deletable().filter(|cid| !dag::hash::is_common(cid)).collect()).await?
         };
         if let Some(block) = parts.unexplored().filter(|_| purged.error.is_empty()) {
             purged.error = unexplored(block);
@@ -176,7 +185,7 @@ impl MainCluster {
         while let Some(page) = trash.try_next().await? {
             lists.extend(page.iter().filter(is_list).map(|pin| pin.cid));
         }
-        Ok(lists.into_iter().map(|list| (list, Links::OfList)).collect())
+        Ok(lists.into_iter().map(|list| (list, Links::Optional)).collect())
     }
 }
 
@@ -191,11 +200,25 @@ async fn explore(parts: &mut Parts, mut stores: Stores) {
     }
 }
 
+/// A reader can bring blocks back from a member that has not deleted them yet. So they are gone only after a round that finds none.
+async fn delete_until_gone(rpc: &Rpc, order: &PurgeOrder, members: &mut [&mut Purging]) {
+    for round in 1..=ROUNDS_MAX {
+        let have_deleted = join_all(members.iter_mut().map(|member| member.delete(rpc, order))).await;
+        let can_remain = |member: &&mut Purging| member.result.kept_blocks > 0 || !member.result.error.is_empty();
+        if members.len() == 1 || !have_deleted.contains(&true) || members.iter().any(can_remain) {
+            return;
+        }
+        if round == ROUNDS_MAX {
+            members.iter_mut().for_each(|member| member.result.error = RETURNING.into());
+        }
+    }
+}
+
 fn unexplored(block: Cid) -> String {
     format!(
         "no member can read the block {block}, so those below it are not known. Check the CID and `ipfs-cluster-ctl health`, and \
          repeat the purge. If the block is lost, first run `ipfs-cluster-ctl ipfs gc`, which deletes all that no pin needs, also \
-         the content of the trash"
+         the content of the trash, but spares a failed upload for 5 minutes"
     )
 }
 
@@ -222,19 +245,28 @@ impl Purging {
         }
     }
 
-    async fn purge(&mut self, rpc: &Rpc, order: &PurgeOrder, parts: &Parts) {
-        let at = Target::Peer(self.peer);
-        let purging = async {
-            let mut pages = stream::iter(parts.in_order_of_writing()).chunks(SENT_AT_ONCE).boxed();
-            while let Some(page) = pages.next().await {
-                rpc.call::<ClusterRpc::AddPurgedParts>(at, (order.cid, page)).await?;
+    async fn store_parts(&mut self, rpc: &Rpc, content: Cid, parts: &Parts) {
+        let mut pages = stream::iter(parts.in_order_of_writing()).chunks(SENT_AT_ONCE).boxed();
+        while self.result.error.is_empty()
+            && let Some(page) = pages.next().await
+        {
+            if let Err(error) = rpc.call::<ClusterRpc::AddPurgedParts>(Target::Peer(self.peer), (content, page)).await {
+                self.fail(&error);
             }
-            rpc.call::<ClusterRpc::PurgeParts>(at, order.clone()).await
-        };
-        match purging.await {
-            Ok(purged) => self.result = purged,
+        }
+    }
+
+    /// Returns whether it has deleted any block.
+    async fn delete(&mut self, rpc: &Rpc, order: &PurgeOrder) -> bool {
+        let before = self.result.removed_blocks;
+        match rpc.call::<ClusterRpc::PurgeParts>(Target::Peer(self.peer), order.clone()).await {
+            Ok(purged) => {
+                self.result = purged;
+                self.result.removed_blocks += before;
+            }
             Err(error) => self.fail(&error),
         }
+        self.result.removed_blocks > before
     }
 
     fn fail(&mut self, error: &RpcError) {

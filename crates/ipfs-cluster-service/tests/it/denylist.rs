@@ -360,9 +360,26 @@ fn proc_a_purge_of_a_root_as_a_raw_block_spares_the_file_in_the_trash() {
     let run = peers[0].ctl(&["deny", "purge", &raw]);
 
     assert!(
-        run.code == 3 && run.stdout.ends_with(&format!("0 deleted, 1 kept\n    > kept for {trashed}\n")),
+        run.code == 3 && run.stdout.ends_with(&format!("0 deleted, 3 kept\n    > kept for {trashed}\n")),
         "{run:?}"
     );
+}
+
+#[test]
+fn proc_a_purge_of_a_list_of_shards_leaves_its_content_in_the_trash() {
+    let (places, peers) = cluster(&[&service], |_| {});
+    let file = places[0].path().join("file");
+    std::fs::write(&file, tree::bytes(1, 600_000)).expect("written");
+    let options = ["--wait", "--shard", "--shard-size=300000", "--replication=1", file.to_str().expect("a path")];
+    let root = add(&peers[0], &options);
+    let pin: cluster_types::Pin =
+        serde_json::from_str(&peers[0].ctl(&["--enc", "json", "pin", "ls", &root]).stdout).expect("a pin");
+    assert_eq!(peers[0].ctl(&["pin", "rm", "--wait", &root]).code, 0);
+
+    let run = peers[0].ctl(&["deny", "purge", &pin.reference.expect("a list").to_string()]);
+
+    assert!(run.code == 3 && run.stdout.contains("blocks: 0 deleted"), "{run:?}");
+    assert_eq!(peers[0].ctl(&["pin", "restore", &root]).code, 0);
 }
 
 #[test]
