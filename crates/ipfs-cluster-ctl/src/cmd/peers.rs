@@ -6,8 +6,8 @@ use crate::failure::{Doing, Failure};
 use crate::format::{Progress, Show, human};
 use cluster_cli::terminal;
 use cluster_client::{Client, ClientError};
-use cluster_types::health::{MemberHealth, Presence};
-use cluster_types::{DrainProgress, DrainState, PeerId, PingNotes, PingValue};
+use cluster_types::health::MemberHealth;
+use cluster_types::{DrainProgress, DrainState, PeerId, PeerInfo, PingNotes, PingValue};
 use futures::TryStreamExt;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -200,6 +200,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     }
     client.peer_rm(peer).await?;
     if no_wait || cannot_drain {
+        warn_of_unreached(client, peer, name).await;
         return Ok(());
     }
     let last = wait_until_drained(client, peer, true).await?;
@@ -223,8 +224,13 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
 /// Names the crdt members that have missed a removal. With raft, a removed peer cannot change anything.
 async fn warn_of_unreached(client: &Client, removed: &PeerId, name: &str) {
     let (Ok(health), Ok(state)) = (client.cluster_health().await, client.state_info().await) else { return };
-    let is_unreached = |member: &&MemberHealth| member.state == Presence::Missing && member.peer != Some(*removed);
-    for member in health.peers.iter().filter(|_| state.history.is_some()).filter(is_unreached) {
+    if state.history.is_none() {
+        return;
+    }
+    // One that has just gone down still counts as present, by its last ping.
+    let asked: Vec<PeerInfo> = async { client.peers().await?.try_collect().await }.await.unwrap_or_default();
+    let is_unreached = |member: &&MemberHealth| !asked.iter().any(|it| it.id == member.peer && it.error.is_empty());
+    for member in health.peers.iter().filter(|member| member.peer != Some(*removed)).filter(is_unreached) {
         let title =
             member.peer.filter(|_| member.peername.is_empty()).map_or(member.peername.clone(), |it| it.to_string());
         eprintln!(

@@ -113,8 +113,9 @@ fn proc_a_removal_names_the_member_that_has_missed_it() {
     let places = places(5, hasty);
     let mut peers: Vec<Peer> = places.iter().map(Place::start).collect();
     can_choose(&peers[0], 5);
-    peers[3..].iter_mut().for_each(Peer::kill);
-    until(&peers[0], &["health"], |health| health.matches("is missing").count() == 2);
+    peers[4].kill();
+    until(&peers[0], &["health"], |health| health.contains("is missing"));
+    peers[3].kill();
 
     let removed = peers[0].ctl(&["peers", "rm", &places[4].id]);
 
