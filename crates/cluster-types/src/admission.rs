@@ -74,4 +74,6 @@ pub struct Standing {
     pub has_users: bool,
     /// Whether it is still receiving the records that it has missed before its start.
     pub lacks_records: bool,
+    /// Whether the peer that answers has joined by an invitation, or has invited another.
+    pub is_invited: bool,
 }

@@ -80,7 +80,9 @@ impl Accounts for MainCluster {
         self.pin_log.refuse_if_follower()?;
         self.load_settings()?;
         let mut standing = Standing::default();
-        standing.is_expelled = self.recorded_trust()?.ended.contains(&peer);
+        let trust = self.recorded_trust()?;
+        standing.is_expelled = trust.ended.contains(&peer);
+        standing.is_invited = trust.given.contains(&self.parts.rpc.me());
         standing.is_untrusted = standing.is_expelled || !self.parts.consensus.trusts(&peer);
         standing.has_users = self.has(Fact::Record(HAS_USERS.into())).await?;
         Ok(standing)

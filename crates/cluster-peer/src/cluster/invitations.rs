@@ -98,7 +98,9 @@ impl MainCluster {
     }
 
     async fn login_records(&self, actor: &Actor) -> Result<Records, ClusterError> {
-        let mut records = self.records(account::prefix(&actor.user)).await?;
+        // Without a login, an invitation ends with the first user.
+        let prefix = if actor.user.is_empty() { account::HAS_USERS.into() } else { account::prefix(&actor.user) };
+        let mut records = self.records(prefix).await?;
         if !actor.token.is_empty() {
             records.extend(self.records(format!("{}{}", account::TOKENS, actor.token)).await?);
         }

@@ -159,7 +159,7 @@ impl MainCluster {
         self.pin_log.set_untrusted(inquiry.standing.is_untrusted);
     }
 
-    /// Whether a peer has users and trusts this one, which has missed its invitation. Its records cannot be taken, but those
+    /// Whether an invited peer has users and trusts this one, which has missed its invitation. Its records cannot be taken, but those
     /// here are outdated.
     async fn reaches_later_member(&self, inquiry: &mut Inquiry) -> bool {
         let Parts { network, consensus, clock, rpc, .. } = &self.parts;
@@ -177,7 +177,7 @@ impl MainCluster {
         let ask = async |peer| {
             let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
             let said = match in_time(&**clock, ANSWERED_WITHIN, asking).await {
-                Some(Ok(Standing { has_users: true, is_untrusted: false, .. })) => Stranger::Member,
+                Some(Ok(Standing { has_users: true, is_untrusted: false, is_invited: true, .. })) => Stranger::Member,
                 Some(Ok(_)) => Stranger::Outsider,
                 Some(Err(error)) if error.kind != RpcErrorKind::Unreachable => Stranger::Outsider,
                 Some(Err(_)) | None => Stranger::Silent { due_at: clock.now().mono + ASKED_EVERY },

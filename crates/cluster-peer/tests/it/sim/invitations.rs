@@ -97,6 +97,16 @@ fn an_invitation_admits_one_peer_at_its_maker_and_in_time() {
 }
 
 #[test]
+fn an_invitation_without_a_login_ends_with_the_first_user() {
+    let cluster = strict(1);
+    let guest = invite(&cluster, 0);
+
+    cluster.ask(0, |c| async move { c.edit_records(vec![(HAS_USERS.into(), Some(vec![1]))]).await }).expect("logged");
+
+    assert!(!admits(&cluster, 0, guest, 2));
+}
+
+#[test]
 fn a_peer_that_is_removed_hands_over_its_last_pin_and_cannot_return() {
     for at in [0, 2] {
         let cluster = strict(1);
@@ -194,6 +204,25 @@ fn a_peer_that_reaches_only_a_member_whose_invitation_it_has_missed_doubts_its_r
     cluster.change(0, Peer::start);
     cluster.run(30);
     assert!(!lacks_records(&cluster));
+}
+
+#[test]
+fn a_stranger_with_users_of_its_own_does_not_make_a_peer_doubt_its_records() {
+    let mut cluster = strict(1);
+    let add_user = |cluster: &Cluster, at| {
+        cluster
+            .ask(at, |c| async move { c.edit_records(vec![(HAS_USERS.into(), Some(vec![1]))]).await })
+            .expect("logged")
+    };
+    add_user(&cluster, 2);
+    add_user(&cluster, 0);
+    cluster.run(60);
+    cluster.crash(1);
+    cluster.crash(0);
+
+    cluster.change(1, Peer::start);
+
+    assert!(!cluster.ask(1, |c| async move { c.await_records(Vec::new()).await }).lacks_records);
 }
 
 #[test]
