@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::history::{History, Memory};
 use crate::job::Job;
 use crate::manifest;
+use crate::verify;
 use crate::versions::Versions;
 use crate::walk::Walk;
 use cluster_component::component::Adder;
@@ -16,7 +17,7 @@ use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::backup::{BackupReport, Restorable};
 use cluster_types::{Pin, PinType};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 /// The most CIDs in the record.
 const NAMED_MAX: usize = 500;
@@ -44,11 +45,17 @@ pub(crate) async fn run(
         skips_expired: true,
     };
     let restorable = RefCell::new(Restorable::default());
+    let has_met_awaited = Cell::new(false);
     let restore = async |pin: Pin| {
         let mut walk = Walk::new(&catalog, &pin);
         while walk.next_placed().await?.is_some() {}
         match walk.lack() {
-            Some(_) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {
+            Some(lack) if rpc.call::<Cluster::HasNeverArrived>(Target::Local, pin.clone()).await? => {
+                has_met_awaited.set(true);
+                if !is_dry_run {
+                    job.note(format!("the content of {} has never arrived, and the backups lack it: {lack}", pin.cid))
+                        .await;
+                }
                 match restorer.saved_versions(&pin)?.is_empty() {
                     true => {}
                     false if is_dry_run => job.note(format!("would restore what {} replaces", pin.cid)).await,
@@ -74,6 +81,10 @@ pub(crate) async fn run(
         page.retain(|pin| pin.kind != PinType::Meta);
         job.expect_more(page.len() as u64);
         stream::iter(page).map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;
+    }
+    // A missing pack can have such content, or a version that its pin replaces.
+    if has_met_awaited.get() && !is_dry_run {
+        verify::list_packs(job).await?;
     }
     history.set_restorable(restorable.take()).await
 }
