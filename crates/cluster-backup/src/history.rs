@@ -20,6 +20,7 @@
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Flaw, STARTED, Stored, time_of};
+use crate::pack;
 use cluster_types::account::{RecordEdits, Records};
 use cluster_types::backup::{Backup, BackupState, Restorable};
 use cluster_types::{GoDuration, PeerId, Timestamp};
@@ -73,6 +74,9 @@ pub(crate) struct Made {
     /// It can also be incomplete because it lacks the keys or the files of a member.
     #[serde(default)]
     is_incomplete: bool,
+    /// The cluster has only found it. That gives it no other copy of the location.
+    #[serde(default)]
+    is_found: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +144,7 @@ impl Latest {
 impl Made {
     fn finished(backup: &Backup, sequence: u64) -> Self {
         let is_incomplete = backup.state == BackupState::Incomplete;
-        Self { sequence, pins_incomplete: Some(backup.pins_incomplete), is_incomplete }
+        Self { sequence, pins_incomplete: Some(backup.pins_incomplete), is_incomplete, is_found: false }
     }
 }
 
@@ -199,6 +203,11 @@ impl Remembered {
         places.iter().filter_map(|place| self.checked(place)).flat_map(|checked| checked.damaged).collect()
     }
 
+    /// The same for all places. One at which the cluster has only checked can be any location.
+    pub(crate) fn all_damaged(&self) -> Vec<String> {
+        self.below::<Checked>(AT).filter(|(key, _)| key.ends_with("/checked")).flat_map(|(_, it)| it.damaged).collect()
+    }
+
     pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
         self.get(&key_at(place, "suspect")).unwrap_or_default()
     }
@@ -228,6 +237,24 @@ impl Remembered {
     pub(crate) fn latest_place(&self) -> Option<String> {
         let finished = self.below::<Made>(MADE).filter(|(_, made)| made.pins_incomplete.is_some());
         Some(finished.last()?.0.rsplit_once('/')?.1.to_owned())
+    }
+
+    fn has_made(&self, id: &str) -> bool {
+        self.keys_of(id).filter_map(|key| self.get::<Made>(key)).any(|made| !made.is_found)
+    }
+
+    /// The latest finished one of these backups.
+    fn latest_among<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Option<Latest> {
+        let finished = |id| {
+            Some((
+                self.keys_of(id)
+                    .filter_map(|key| self.get::<Made>(key))
+                    .find(|made| made.pins_incomplete.is_some())?
+                    .sequence,
+                id,
+            ))
+        };
+        ids.filter_map(finished).max().map(|(sequence, id)| Latest { sequence, places: self.places_of(id) })
     }
 
     fn places_of(&self, id: &str) -> Vec<String> {
@@ -276,7 +303,14 @@ impl<M: Memory> History<M> {
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
         let latest = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id));
         let latest = latest.map(|it| Latest { sequence: it.sequence(), places: after.places_of(&it.id) });
-        let mut latest = latest.unwrap_or_default();
+        let mut latest = match latest {
+            // A move can bring the packs first, and the folder of the backups can be lost before it.
+            None if after.last_finished(&self.place).is_none() => {
+                let packs = pack::list(bucket, pack::FOLDER, pack::SUFFIX).await?;
+                after.latest_among(packs.keys().filter_map(|name| pack::job_of(name))).unwrap_or_default()
+            }
+            latest => latest.unwrap_or_default(),
+        };
         let mut places = self.own_places(&after);
         places.extend(latest.places.iter().filter(|place| **place != self.place).cloned());
         if latest.places.contains(&self.place) {
@@ -295,14 +329,16 @@ impl<M: Memory> History<M> {
         let is_inherited = |backup: &Stored| {
             self.inherited.is_some_and(|at| at.trunc_secs() == backup.summary().started_at.trunc_secs())
         };
+        let is_owned = |id: &str| after.has_made(id) || after.places_of(id).iter().any(|place| self.is_own(place));
         let is_ours = match backups.last() {
-            Some(latest) if latest.sequence() > 0 => is_known(&latest.id),
+            Some(latest) if latest.sequence() > 0 => is_owned(&latest.id),
             _ => {
                 backups.iter().all(|backup| backup.manifest.is_none())
-                    || backups.iter().any(|backup| is_inherited(backup) || is_known(&backup.id))
+                    || backups.iter().any(|backup| is_inherited(backup) || is_owned(&backup.id))
             }
         };
-        let remembered = places.iter().flat_map(|place| after.made(place)).map(|(_, made)| made.sequence).max();
+        // Of all places, because the backups of another one can be copied here later.
+        let remembered = after.below::<Made>(MADE).map(|(_, made)| made.sequence).max();
         let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
         Ok(Survey { backups, vanished, is_ours, next_sequence, places, latest })
     }
@@ -310,7 +346,8 @@ impl<M: Memory> History<M> {
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
     /// first one at a place, so that their loss is noticed too.
     pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
-        let made = Made { sequence: survey.next_sequence, pins_incomplete: None, is_incomplete: false };
+        let made =
+            Made { sequence: survey.next_sequence, pins_incomplete: None, is_incomplete: false, is_found: false };
         if takes_over {
             // Only here: another place can be a copy of this one, which has them.
             let lost = survey.vanished.iter().map(|(id, _)| (self.key_of(id), None));
@@ -330,7 +367,8 @@ impl<M: Memory> History<M> {
         if takes_over || remembered.last_finished(&self.place).is_none() {
             for backup in survey.backups.iter().rev().take(MADE_MAX) {
                 let found = backup.intact_manifest().map(|it| Made::finished(&backup.summary(), it.sequence));
-                edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(made))));
+                let is_found = !remembered.has_made(&backup.id);
+                edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(Made { is_found, ..made }))));
             }
         }
         edits.extend([self.vanished(if takes_over { &[] } else { &survey.vanished })]);

@@ -50,6 +50,9 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let remembered = history.read().await?;
     let damaged = remembered.damaged_at(survey.places());
     let mut retained = retained(job, all, &damaged, order).await;
+    let doubted =
+        [remembered.all_damaged(), relying_on(job, &catalog, all, &remembered.all_suspects()).await?].concat();
+    retained.extend(order.retention.kept(&describe(all, &doubted)));
     let restored = remembered.restore_of();
     retained.extend(restored.as_deref());
     if order.is_cautious {
@@ -75,8 +78,12 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
         }
         job.report(BackupReport::Backup(backup.summary())).await;
     }
-    let is_running =
-        |pack: &Pack| kept.iter().any(|it| it.manifest.is_none() && pack::job_of(&pack.name) == Some(&it.id));
+    // The latest one stays in any case. Its packs must not, or a location that it has filled would take no later one.
+    let mut running = kept.clone();
+    running.retain(|it| {
+        it.manifest.is_none() && job.started_at.saturating_since(written_at(it, &catalog)) < ABANDONED_AFTER
+    });
+    let is_running = |pack: &Pack| running.iter().any(|it| pack::job_of(&pack.name) == Some(&it.id));
     let goes = |pack: &Pack| {
         pack.is_unreliable || (!is_running(pack) && pack.needed_bytes.is_none_or(|bytes| bytes * 2 < pack.data_bytes))
     };
@@ -91,14 +98,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
 
 /// The finished backups that stay. A check has found those in `damaged` so.
 async fn retained<'a>(job: &Job, all: &'a [Stored], damaged: &[String], order: Order) -> BTreeSet<&'a str> {
-    let describe = |backup: &'a Stored| Finished {
-        id: &backup.id,
-        is_complete: backup.was_complete(),
-        is_damaged: backup.summary().state == BackupState::Damaged || damaged.contains(&backup.id),
-        pins: backup.intact_manifest().map(|manifest| manifest.pins),
-        content_bytes: backup.intact_manifest().and_then(|manifest| manifest.content_bytes),
-    };
-    let finished = Vec::from_iter(all.iter().filter(|backup| backup.manifest.is_some()).map(describe));
+    let finished = describe(all, damaged);
     let mut kept = order.retention.kept(&finished);
     let by_age = kept.len() - Retention { last: order.retention.last, ..Retention::default() }.kept(&finished).len();
     if by_age > 0 && !order.is_cautious {
@@ -117,16 +117,56 @@ async fn retained<'a>(job: &Job, all: &'a [Stored], damaged: &[String], order: O
     kept
 }
 
+fn describe<'a>(all: &'a [Stored], damaged: &[String]) -> Vec<Finished<'a>> {
+    let describe = |backup: &'a Stored| Finished {
+        id: &backup.id,
+        is_complete: backup.was_complete(),
+        is_damaged: backup.summary().state == BackupState::Damaged || damaged.contains(&backup.id),
+        pins: backup.intact_manifest().map(|manifest| manifest.pins),
+        content_bytes: backup.intact_manifest().and_then(|manifest| manifest.content_bytes),
+    };
+    all.iter().filter(|backup| backup.manifest.is_some()).map(describe).collect()
+}
+
+/// The backups that need a block of a suspect pack. No check may have judged them yet.
+async fn relying_on(job: &Job, catalog: &Catalog, all: &[Stored], suspects: &BTreeSet<String>) -> Result<Vec<String>> {
+    let is_doubted = Vec::from_iter(catalog.packs().iter().map(|pack| suspects.contains(&pack.name)));
+    let mut relying = Vec::new();
+    if !is_doubted.contains(&true) {
+        return Ok(relying);
+    }
+    let mut unaffected = Table::new(&job.scratch)?;
+    'backups: for backup in all.iter().filter(|backup| backup.manifest.is_some()) {
+        for file in backup.lists().filter(|file| manifest::has_roots(file)) {
+            for pin in backup.read(&job.bucket, file).await.into_iter().flatten().filter_map(StateEntry::into_pin) {
+                if unaffected.get(&Walk::key(&pin))?.is_some() {
+                    continue;
+                }
+                let mut walk = Walk::new(catalog, &pin);
+                while let Some(block) = walk.next_placed().await? {
+                    if is_doubted[block.pack as usize] {
+                        relying.push(backup.id.clone());
+                        continue 'backups;
+                    }
+                }
+                unaffected.insert(&Walk::key(&pin), Default::default())?;
+            }
+        }
+    }
+    Ok(relying)
+}
+
 /// The present is the earlier of the peer's time and that of the latest backup. So one wrong clock abandons no backup,
 /// and the latest one, which shows whose location this is, always stays.
 fn can_be_running(job: &Job, backup: &Stored, all: &[Stored], catalog: &Catalog) -> bool {
-    let written_at = |backup: &Stored| {
-        let packs = catalog.packs();
-        let of_packs = packs.iter().filter(|pack| pack.name.starts_with(&backup.id)).map(|pack| pack.modified);
-        backup.objects.values().map(|object| object.modified).chain(of_packs).max().unwrap_or_default()
-    };
-    let now = all.last().map_or(Timestamp::ZERO, written_at).min(job.started_at);
-    backup.objects.contains_key(STARTED) && now.saturating_since(written_at(backup)) < ABANDONED_AFTER
+    let now = all.last().map_or(Timestamp::ZERO, |last| written_at(last, catalog)).min(job.started_at);
+    backup.objects.contains_key(STARTED) && now.saturating_since(written_at(backup, catalog)) < ABANDONED_AFTER
+}
+
+fn written_at(backup: &Stored, catalog: &Catalog) -> Timestamp {
+    let packs = catalog.packs();
+    let of_packs = packs.iter().filter(|pack| pack.name.starts_with(&backup.id)).map(|pack| pack.modified);
+    backup.objects.values().map(|object| object.modified).chain(of_packs).max().unwrap_or_default()
 }
 
 /// Returns the blocks that these backups need, and notes them in the catalog. It fails if one is missing, because the

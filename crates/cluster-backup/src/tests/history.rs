@@ -279,6 +279,66 @@ async fn a_backup_that_a_check_has_found_damaged_replaces_no_whole_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_that_needs_a_suspect_pack_replaces_no_whole_one() {
+    let world = World::with(&[1]);
+    let whole = world.create(1).await.unwrap().id;
+    world.set(&[2]);
+    world.create(1).await.unwrap();
+    let last = world.names("packs").await.pop().unwrap();
+    let name = crate::pack::name_in(&last).unwrap().to_owned();
+    let elsewhere = History { place: "other".into(), ..world.history() };
+    elsewhere.change_suspects(|packs| packs.extend([name])).await.unwrap();
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.finished().await[0], whole);
+}
+
+#[tokio::test(start_paused = true)]
+async fn backups_whose_packs_have_moved_without_them_are_missed_at_the_new_address() {
+    let world = World::with(&[1]);
+    let id = world.create(1).await.unwrap().id;
+    world.set(&[2]);
+    for name in world.names("backups").await {
+        world.bucket(0).delete(&name).await.unwrap();
+    }
+    let moved = History { place: "other".into(), ..world.history() };
+    create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap();
+
+    let refused = crate::prune::run(&world.job(0).0, &moved, keeping_one()).await.unwrap_err();
+
+    assert!(refused.to_string().contains(&format!("{id} has vanished")), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_numbers_of_backups_go_on_at_an_empty_location() {
+    let world = World::with(&[1]);
+    let empty = world.fork();
+    world.create(1).await.unwrap();
+    let other = History { place: "other".into(), ..world.history() };
+
+    create::run(&empty.job(0).0, &other, &world, Default::default()).await.unwrap();
+
+    assert_eq!(manifest::list(&empty.bucket(0)).await.unwrap()[0].sequence(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_takeover_of_a_copy_does_not_give_a_cluster_the_original() {
+    let archive = World::with(&[1]);
+    archive.create(1).await.unwrap();
+    let copy = archive.fork();
+    let trial = archive.stranger();
+    let at_copy = History { place: "other".into(), ..trial.history() };
+    let mut options = cluster_types::backup::BackupOptions::default();
+    options.takes_over = true;
+    create::run(&copy.job(0).0, &at_copy, &trial, options).await.unwrap();
+
+    let refused = trial.create(1).await.unwrap_err();
+
+    assert!(refused.to_string().contains("belongs to another cluster"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn nothing_is_pruned_while_the_users_of_a_backup_that_stays_are_damaged() {
     let world = World::with(&[1]);
     world.create(1).await.unwrap();

@@ -47,6 +47,31 @@ async fn an_interrupted_backup_harms_none_and_is_continued() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_packs_of_a_failed_backup_go_after_a_day_also_if_no_later_one_can_begin() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let needed = world.names(pack::FOLDER).await;
+    world.set(&[2, 3]);
+    let failed = world.create(1).await.unwrap();
+    world
+        .history()
+        .forget([&*failed.id].into_iter(), &world.history().survey(&world.bucket(0)).await.unwrap())
+        .await
+        .unwrap();
+    for name in world.names(&format!("backups/{}", failed.id)).await.iter().filter(|name| name.ends_with(".json")) {
+        world.bucket(0).delete(name).await.unwrap();
+    }
+    world.history().begin(&failed.id, &world.history().survey(&world.bucket(0)).await.unwrap(), false).await.unwrap();
+    world.prune(1).await.unwrap();
+    assert_ne!(world.names(pack::FOLDER).await, needed);
+
+    world.now.update(|now| now + 2 * 24 * 3600);
+    world.prune(1).await.unwrap();
+
+    assert_eq!((world.names(pack::FOLDER).await, world.read_back().await), (needed, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_prune_harms_no_backup_and_the_next_one_completes_it() {
     let before = prunable().await;
     let pruned = before.fork();
