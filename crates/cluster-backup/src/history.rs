@@ -15,7 +15,8 @@
 //!
 //! All values are JSON. PLACE is a hash of how a peer reaches a location. Places with a record of the same latest backup stand for
 //! the same location, and each backup carries their records over to its own. From then on, those count for the location. The
-//! older ones stay at their place, because it can be a copy that still has the backups. So a job changes no other place.
+//! older ones stay at their place, because it can be a copy that still has the backups. So a job changes another place only
+//! while a backup of that one is running in its location.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -356,9 +357,11 @@ impl<M: Memory> History<M> {
         let remembered = self.read().await?;
         // In the order of the keys, so that an interruption leaves no outdated record next to that of the latest backup.
         let mut edits = BTreeMap::from([edit(self.key_of(id), Some(made))]);
-        let outdated =
-            remembered.made(&self.place).into_iter().filter(|(_, it)| !survey.latest.counts(&self.place, it));
-        edits.extend(outdated.map(|(id, _)| (self.key_of(id), None)));
+        // One that has overlapped with a backup at another place was not carried over.
+        let is_listed = |id: &str| survey.backups.iter().any(|backup| backup.id == id);
+        let mut outdated = remembered.made(&self.place);
+        outdated.retain(|(id, made)| !survey.latest.counts(&self.place, made) && !is_listed(id));
+        edits.extend(outdated.into_iter().map(|(id, _)| (self.key_of(id), None)));
         for place in survey.places[1..].iter().filter(|_| !takes_over) {
             for (id, made) in remembered.made(place).into_iter().filter(|(_, made)| survey.latest.counts(place, made)) {
                 edits.extend(made.pins_incomplete.is_some().then(|| edit(self.key_of(id), Some(made))));
@@ -425,7 +428,11 @@ impl<M: Memory> History<M> {
         };
         let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_these(it.damaged), ..it });
         let vanished = Some(without_these(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
-        let places = Vec::from_iter(survey.places.iter().filter(|place| self.is_own(place)));
+        let mut places = Vec::from_iter(survey.places.iter().filter(|place| self.is_own(place)).cloned());
+        // A place whose backup is running here is this location, and has carried the records over.
+        let running =
+            survey.backups.iter().filter(|it| it.manifest.is_none() && it.sequence() > survey.latest.sequence);
+        places.extend(running.flat_map(|backup| remembered.places_of(&backup.id)));
         let keys = ids.iter().flat_map(|id| places.iter().map(move |place| made_key(id, place)));
         let mut edits = Vec::from_iter(keys.map(|key| (key, None)));
         edits.extend([edit(key_at(&self.place, "checked"), checked), edit(key_at(&self.place, "vanished"), vanished)]);

@@ -247,6 +247,28 @@ async fn a_backup_that_was_pruned_at_another_address_is_not_missed() {
     assert_eq!(moved.survey(&world.bucket(0)).await.unwrap().vanished, []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_backup_at_another_address_is_remembered_although_jobs_have_overlapped_with_it() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    world.create(1).await.unwrap();
+    let other = History { place: "other".into(), ..world.history() };
+    let (slow, _reports) = world.job(100);
+    let meanwhile = async {
+        while world.names("backups").await.iter().all(|name| !name.ends_with("sequence-000003")) {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        world.prune(1).await.unwrap();
+        world.create(1).await.unwrap();
+    };
+    let id = futures::join!(create::run(&slow, &other, &world, Default::default()), meanwhile).0.unwrap().id;
+    create::run(&world.job(0).0, &other, &world, Default::default()).await.unwrap();
+
+    world.bucket(0).delete(&manifest::path(&id, MANIFEST)).await.unwrap();
+
+    assert_eq!(world.history().survey(&world.bucket(0)).await.unwrap().vanished, [(id, 3)]);
+}
+
 fn keeping_one() -> crate::prune::Order {
     let retention = Retention { last: 1, ..Retention::default() };
     crate::prune::Order { retention, is_cautious: false, is_dry_run: false }
