@@ -2,8 +2,8 @@
 
 use crate::node::Node;
 use crate::store::BlockError;
-use cluster_types::Cid;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
+use cluster_types::{Cid, Pin};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -50,10 +50,13 @@ impl Node {
             .is_ok_and(|age| Duration::from_nanos(age) >= span)
     }
 
-    /// Call this before a pin is removed. A copy that moves to other peers gets no grace. In a cluster, an unpin can
+    /// Call this before a pin is removed, or keeps fewer levels. A copy that moves to other peers gets no grace. In a cluster, an unpin can
     /// arrive before the setting that gives it one. Automatic collections can be turned on while it lasts.
     pub(crate) fn begin_grace(&self, root: &Cid) -> Result<(), BlockError> {
-        let moves = || self.own.wanted.as_ref().is_some_and(|wanted| matches!(wanted.pinset.contains(root), Ok(true)));
+        let held = self.pins.get(root)?;
+        let needs_all = |pin: Pin| held.is_none_or(|held| !held.is_deeper_than(pin.max_depth));
+        let moves =
+            || self.own.wanted.as_ref().is_some_and(|it| it.pinset.get(root).ok().flatten().is_some_and(needs_all));
         if self.own.wanted.is_none() && self.own.unpin_grace.get().is_zero() || !self.store.knows(root)? || moves() {
             return Ok(());
         }

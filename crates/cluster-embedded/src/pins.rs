@@ -78,6 +78,11 @@ impl Held {
         let is_deep = self.depth.is_none_or(|held| depth_of(max_depth).is_some_and(|wanted| held >= wanted));
         self.status == kind && is_deep
     }
+
+    /// Whether it keeps levels of links that a pin of this depth does not.
+    pub(crate) fn is_deeper_than(&self, max_depth: i32) -> bool {
+        depth_of(max_depth).is_some_and(|wanted| self.depth.is_none_or(|held| held > wanted))
+    }
 }
 
 /// How many levels of links below its root a pin of this depth includes. `None`: all. Shards of large DAGs are pinned

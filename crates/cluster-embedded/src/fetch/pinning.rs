@@ -89,6 +89,9 @@ impl Node {
         Pinning::new(self, pin, progress).run().await?;
         self.blocking(move |node| {
             node.store.commit(&lease)?;
+            if node.pins.get(&cid).map_err(BlockError::from)?.is_some_and(|held| held.is_deeper_than(max_depth)) {
+                node.begin_grace(&cid)?;
+            }
             if !coming.finish(max_depth).map_err(BlockError::from)? {
                 return Err(ConnectorError::Unavailable(format!("{cid} was unpinned while it was being pinned")));
             }

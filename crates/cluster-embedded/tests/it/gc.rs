@@ -303,6 +303,29 @@ async fn automatic_collection_waits_a_day_after_an_unpin_also_if_it_was_off_then
 }
 
 #[tokio::test]
+async fn automatic_collection_waits_a_day_after_a_pin_has_become_direct() {
+    let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
+    let made = node_with(config, None, None);
+    let (root, blocks) = file(&bytes(30, 880_000));
+    put(&made.node, &blocks).await;
+    made.node.pin(&recursive(root), None).await.expect("pinned");
+    made.node.pin(&cluster_types::Pin { max_depth: 0, ..recursive(root) }, None).await.expect("pinned");
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
+
+    let mut hours = 0;
+    while made.node.has_block(&blocks[0].cid).await == Ok(true) {
+        made.clock.advance(Duration::from_secs(3_600));
+        cluster_testkit::until_idle().await;
+        hours += 1;
+        assert!(hours < 10_000, "it is never collected");
+    }
+
+    assert!(hours >= 24, "after {hours} hours");
+    tasks.stop().await;
+}
+
+#[tokio::test]
 async fn automatic_collection_waits_a_day_after_the_loss_of_the_graces() {
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let made = node_with(config.clone(), None, None);
