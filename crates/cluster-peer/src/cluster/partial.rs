@@ -38,8 +38,13 @@ impl MainCluster {
         let copies = self.copies_of(pin).await?;
         let holders =
             copies.iter().filter(|copy| copy.state.counts(Counting::Staying) && self.roster.is_voter(&copy.peer));
-        let asked = all_of(holders.map(|copy| &copy.peer).take(1), &[pin.cid]);
-        let tally = self.census.take(Question::Confirm(occasion), asked).await;
-        Ok(tally.count(&pin.cid, Counting::Confirmed) > 0)
+        for holder in holders {
+            // A Go peer would be taken at its word.
+            if !self.census.withholds_links(holder.peer).await {
+                let tally = self.census.take(Question::Confirm(occasion), all_of([&holder.peer], &[pin.cid])).await;
+                return Ok(tally.count(&pin.cid, Counting::Confirmed) > 0);
+            }
+        }
+        Ok(false)
     }
 }
