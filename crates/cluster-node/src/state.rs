@@ -1,5 +1,6 @@
 //! Works on the pinset of a peer that is not running: export, import, cleanup.
 
+use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
@@ -18,6 +19,7 @@ use cluster_core::pinset::{complete, derived};
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
+use cluster_embedded::EmbeddedConfig;
 use cluster_peer::cluster::names_for_export;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_peer::{first_pinset, former};
@@ -90,6 +92,8 @@ pub struct Offline {
     generation: Option<Generation>,
     switch: Switch,
     folder: PathBuf,
+    /// The embedded node and its folder, if it has further disks.
+    node_with_disks: Option<(EmbeddedConfig, PathBuf)>,
 }
 
 /// The state of a peer whose consensus is raft.
@@ -136,6 +140,12 @@ impl Offline {
             store,
             switch: Switch::of(configuration),
             folder: folder.path().to_owned(),
+            node_with_disks: match &configuration.connector {
+                ConnectorChoice::Embedded(config) if !config.disks.is_empty() => {
+                    Some((EmbeddedConfig::clone(config), folder.embedded()))
+                }
+                _ => None,
+            },
         })
     }
 
@@ -305,8 +315,18 @@ impl Offline {
                 )?
             }
         };
+        if let Err(error) = self.note_disks() {
+            tracing::warn!(%error, "cannot read the disks of the embedded IPFS node: start the peer before you copy its folder");
+        }
         self.store.close()?;
         Ok(imported)
+    }
+
+    /// Has the datastore record the state of the disks, as a start does. Otherwise a copy of it that is restored later would
+    /// count as new, and not as older than their blocks.
+    fn note_disks(&self) -> Result<(), Box<dyn std::error::Error>> {
+        let Some((config, folder)) = &self.node_with_disks else { return Ok(()) };
+        Ok(cluster_embedded::Repository::open(config, folder, self.store())?.close()?)
     }
 
     /// Returns a summary of the DAG of the crdt.

@@ -136,6 +136,38 @@ fn proc_a_datastore_that_lacks_only_a_renewal_counts_as_older() {
     assert!(format!("{:?}", places[0].start().ctl(&["ipfs", "gc"])).contains("embedded/pins-older"));
 }
 
+#[test]
+fn proc_a_copy_of_a_datastore_from_right_after_an_import_counts_as_older_than_later_blocks() {
+    let [disk, snapshot] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let places = [Place::new(&["--embedded"], "127.0.0.1")];
+    places[0].configure(&[], |file| {
+        file["ipfs_connector"]["embedded"]["storage_max"] = json!("0");
+        file["ipfs_connector"]["embedded"]["disks"] = json!([{"path": disk.path(), "capacity": "30MB"}]);
+    });
+    let add_and_stop = |seed| {
+        let mut peer = places[0].start();
+        add_at(&peer, &places, &tree::bytes(seed, 1_000));
+        peer.stop();
+    };
+    let [export, older] = ["export", "fjall"].map(|name| snapshot.path().join(name));
+    let state = |args: &[&str]| {
+        let mut program = crate::peer::service();
+        program.arg("--config").arg(places[0].path()).arg("state").args(args).arg(&export);
+        assert!(program.output().expect("it runs").status.success());
+    };
+    let datastore = places[0].path().join("fjall");
+    add_and_stop(1);
+    state(&["export", "--file"]);
+    std::fs::remove_dir_all(&datastore).expect("removed");
+    state(&["import", "--force"]);
+    assert!(std::process::Command::new("cp").arg("-a").args([&datastore, &older]).status().expect("cp runs").success());
+    add_and_stop(2);
+
+    std::fs::remove_dir_all(&datastore).and_then(|()| std::fs::rename(&older, &datastore)).expect("replaced");
+
+    assert!(format!("{:?}", places[0].start().ctl(&["ipfs", "gc"])).contains("embedded/pins-older"));
+}
+
 fn roll_datastore_back(has_disk: bool) {
     let [disk, snapshot] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     let places = [Place::new(&["--embedded"], "127.0.0.1")];
