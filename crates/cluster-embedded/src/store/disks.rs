@@ -58,6 +58,9 @@ pub(super) struct Disk {
     marker: Mutex<Option<Arc<Marker>>>,
     /// The last one that it was seen to have.
     pub(super) generation: Mutex<Option<Generation>>,
+    /// Why the last attempt to write the next one has failed. Nothing would show that a datastore lacks the pins of further blocks,
+    /// so it gets none, also if no other disk can.
+    pub(super) unrecorded: Mutex<Option<BlockError>>,
     fault: Mutex<Option<Fault>>,
 }
 
@@ -160,10 +163,13 @@ impl Disk {
 
     /// Ends a fault of writes if a file can be written again.
     fn probe(&self) {
-        let path = self.segments.join(PROBE);
+        // The second is next to the file of its generation.
+        let paths = [self.segments.join(PROBE), self.segments.with_file_name(PROBE)];
         let write = move || {
-            File::create(&path).and_then(|mut file| file.write_all(b"\n").and_then(|()| file.sync_data()))?;
-            std::fs::remove_file(&path)
+            paths.iter().try_for_each(|path| {
+                File::create(path).and_then(|mut file| file.write_all(b"\n").and_then(|()| file.sync_data()))?;
+                std::fs::remove_file(path)
+            })
         };
         if matches!(self.fault(), Some(Fault::Unwritable(_))) && self.calls.slow(write).is_ok() {
             self.fault.lock().take_if(|fault| matches!(fault, Fault::Unwritable(_)));
@@ -182,6 +188,7 @@ impl Disks {
                 room,
                 calls,
                 generation: Mutex::default(),
+                unrecorded: Mutex::default(),
                 is_emptied,
                 marker: Mutex::default(),
                 fault: Mutex::default(),
@@ -291,7 +298,8 @@ impl Disks {
     pub(super) fn with_room(&self, held: &[u64], current: Option<usize>, coming: u64) -> Result<usize, BlockError> {
         let mut refusal = None;
         for at in self.ranked(held, current) {
-            match self.all[at].room.check(held[at], coming) {
+            let disk = &self.all[at];
+            match disk.room.check(held[at], coming).and_then(|()| disk.unrecorded.lock().clone().map_or(Ok(()), Err)) {
                 Ok(()) => return Ok(at),
                 Err(error) => drop(refusal.get_or_insert(error)),
             }

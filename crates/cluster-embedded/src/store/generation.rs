@@ -12,7 +12,7 @@ use super::index::{COMING, Index};
 use super::open::sizes;
 use super::{BlockError, Blockstore, lock};
 use cluster_component::file::{self, PRIVATE};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
@@ -95,7 +95,11 @@ pub(super) fn refusal(disks: &Disks, disk: &Disk, index: &Index) -> Result<Optio
     }
     let id = disk.id();
     let twin = disks.all.iter().find(|other| !other.is_lost() && id.is_some() && other.id() == id);
-    Ok(twin.map(|twin| format!("a copy of the disk {} is in its place", twin.name())))
+    Ok(twin.map(copy_of))
+}
+
+fn copy_of(original: &Disk) -> String {
+    format!("a copy of the disk {} is in its place", original.name())
 }
 
 /// Has these segments of a disk read again if the index does not know its state: the index was built without the disk, or is older. It can
@@ -129,7 +133,6 @@ pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
         let segments = sizes(&own.calls, &own.segments).map_err(|error| BlockError::io(&own.segments, &error))?;
         doubt(index, segments.into_keys())?;
     }
-    let mut ids = BTreeSet::from_iter(own.id());
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
         match is_older(disks, disk, index) {
             Ok(false) => {}
@@ -137,9 +140,28 @@ pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
             Err(BlockError::Index(error)) => return Err(error.into()),
             Err(error) => disk.lose(error.to_string()),
         }
-        // A copy of another listed disk goes its own way from now on.
-        if disk.generation.lock().take_if(|found| !ids.insert(found.id.clone())).is_some() {
-            let _read_only = disk.calls.remove(&Generation::path(disk));
+    }
+    separate_copies(disks, index)
+}
+
+/// Of the disks with one ID, the one whose path had it is the original. A copy at a new path goes its own way from now on. At any
+/// other, it hides a disk that is away, and a collection would take the blocks of the original for its duplicates.
+fn separate_copies(disks: &Disks, index: &Index) -> Result<(), BlockError> {
+    let former = index.disk_ids()?;
+    let former_id = |disk: &Disk| former.get(&disk.name().to_string()).cloned();
+    let mut usable = Vec::from_iter(disks.all.iter().filter(|disk| !disk.is_lost()));
+    usable[1..].sort_by_key(|disk| former_id(disk) != disk.id());
+    let mut originals = BTreeMap::new();
+    for disk in usable {
+        let Some(id) = disk.id() else { continue };
+        let original = *originals.entry(id).or_insert(disk);
+        if std::ptr::eq(original, disk) {
+            continue;
+        }
+        disk.generation.lock().take();
+        match former_id(disk) {
+            Some(_) => disk.lose(copy_of(original)),
+            None => drop(disk.calls.remove(&Generation::path(disk))),
         }
     }
     Ok(())
@@ -160,7 +182,7 @@ impl Blockstore {
         Ok(self.index.sync()?)
     }
 
-    /// Gives a new generation to each disk whose segments have changed. One that cannot be written keeps its own.
+    /// Gives a new generation to each disk whose segments have changed. One that cannot be written keeps its own, and gets no further blocks.
     pub(super) fn advance_generations(&self) {
         let mut counted = lock(&self.held_in_generation);
         let held = lock(&self.log).held().to_vec();
@@ -171,13 +193,32 @@ impl Blockstore {
                 continue;
             }
             match self.advance_generation(disk) {
-                Ok(()) => drop(counted.insert(at, held[at])),
-                Err(error) => tracing::debug!(%error, disk = %disk.name(), "cannot record the state of a disk"),
+                Ok(()) => {
+                    counted.insert(at, held[at]);
+                    disk.unrecorded.lock().take();
+                }
+                Err(error) if at == 0 || disk.is_emptied || matches!(error, BlockError::Index(_)) => {
+                    tracing::debug!(%error, disk = %disk.name(), "cannot record the state of a disk");
+                }
+                Err(error) => {
+                    self.disks.note_failure(at, &error);
+                    *disk.unrecorded.lock() = Some(error);
+                }
             }
         }
-        if let Err(error) = self.end_adoption() {
-            tracing::debug!(%error, "cannot record that the datastore knows all disks");
+        if let Err(error) = self.remember_ids().and_then(|()| self.end_adoption()) {
+            tracing::debug!(%error, "cannot record the IDs of the disks");
         }
+    }
+
+    fn remember_ids(&self) -> Result<(), BlockError> {
+        let former = self.index.disk_ids()?;
+        let id_by_path = |disk: &Disk| {
+            let path = disk.name().to_string();
+            if disk.is_lost() { former.get(&path).cloned() } else { disk.id() }.map(|id| (path, id))
+        };
+        let ids = self.disks.all.iter().skip(1).filter_map(id_by_path).collect();
+        Ok(if ids == former { Ok(()) } else { self.index.set_disk_ids(&ids) }?)
     }
 
     /// Once a new datastore knows the listed disks, any other ID shows that it has gone back to an older state.

@@ -33,6 +33,9 @@ const GENERATION: &[u8] = b"generation/";
 /// The end of such a key with the generation that is written next. It describes the datastore, so it outlives the index.
 pub(super) const COMING: &str = "/coming";
 
+/// The key of a row in [`Table::BlockMeta`] with the ID that each listed disk had last, by its path, as JSON. It outlives the index too.
+const DISK_IDS: &[u8] = b"disk-ids";
+
 /// The version of the format.
 const VERSION: u8 = 1;
 
@@ -61,6 +64,17 @@ impl Index {
     /// Whether this datastore has replaced a lost one, so that it cannot know the generations of the disks.
     pub(super) fn adopts_disks(&self) -> Result<bool, StoreError> {
         Ok(self.store.get(Table::BlockMeta, crate::marker::ADOPTS.as_bytes())?.is_some())
+    }
+
+    pub(super) fn disk_ids(&self) -> Result<BTreeMap<String, String>, StoreError> {
+        let row = self.store.get(Table::BlockMeta, DISK_IDS)?;
+        Ok(row.and_then(|row| serde_json::from_slice(&row).ok()).unwrap_or_default())
+    }
+
+    pub(super) fn set_disk_ids(&self, ids: &BTreeMap<String, String>) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        batch.put(Table::BlockMeta, DISK_IDS, serde_json::to_vec(ids).expect("a map of texts"));
+        self.store.write(batch)
     }
 
     pub(super) fn end_adoption(&self) -> Result<(), StoreError> {

@@ -267,6 +267,44 @@ async fn a_copy_of_one_disk_is_not_taken_for_another_that_is_away() {
 }
 
 #[tokio::test]
+async fn a_start_takes_no_copy_of_one_disk_for_another_that_is_away() {
+    for (original, hidden) in [(0, 1), (1, 0)] {
+        let shelf = Shelf::new();
+        let config = shelf.config("0", &["20MB"; 2]);
+        let (folder, store) = stopped(filled(config.clone(), 8).await).await;
+        let away = shelf.unmount(hidden);
+        let copying = Command::new("cp").arg("-aT").args([shelf.disk(original), shelf.disk(hidden)]).status();
+        assert!(copying.expect("cp runs").success());
+
+        let made = reopen_with(config.clone(), folder, store);
+
+        let refusal = format!("{} cannot be used (a copy of the disk", shelf.disk(hidden).display());
+        assert!(warnings(&made).await.contains(&refusal) && made.node.repo_gc().await.is_err());
+        let (folder, store) = stopped(made).await;
+        fs::remove_dir_all(shelf.disk(hidden)).expect("removed");
+        shelf.mount(hidden, &away);
+        assert_eq!(missing(&reopen_with(config, folder, store), 8).await, [0; 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_disk_whose_generation_cannot_be_written_is_reported_and_gets_no_blocks() {
+    let shelf = Shelf::new();
+    let made = filled(shelf.config("0", &["20MB"]), 1).await;
+    // These stand for a folder that takes no files, also from a user whom no mode keeps out.
+    let in_the_way = ["generation", "probe"].map(|name| shelf.disk(0).join(name));
+    let _not_written_yet = fs::remove_file(&in_the_way[0]);
+    in_the_way.iter().for_each(|path| fs::create_dir_all(path.join("file")).expect("made"));
+
+    until(&made, async || warnings(&made).await.contains("gets no new blocks")).await;
+
+    assert!(made.node.block_put(stream_of(&[block(1)])).await.is_err());
+    in_the_way.iter().for_each(|path| fs::remove_dir_all(path).expect("removed"));
+    until(&made, async || made.node.block_put(stream_of(&[block(1)])).await.is_ok()).await;
+    assert_eq!(warnings(&made).await, "");
+}
+
+#[tokio::test]
 async fn a_segment_that_can_no_longer_be_opened_is_reported_before_it_is_read() {
     let shelf = Shelf::new();
     let config = shelf.config("0", &["20MB"]);
