@@ -28,7 +28,9 @@ impl Parts {
     pub fn supply(&mut self, part: Cid, answer: StoredLinks) -> Vec<Cid> {
         let StoredLinks::Stored(mut links) = answer else { return Vec::new() };
         self.add(part, Links::Known);
-        links.retain(|link| self.add(*link, Links::Unknown) && !link.is_raw());
+        // A raw block has no links, so nobody needs to read it.
+        let known_of = |link: &Cid| if link.is_raw() { Links::Known } else { Links::Unknown };
+        links.retain(|link| self.add(*link, known_of(link)) && !link.is_raw());
         links
     }
 
@@ -56,12 +58,11 @@ impl Parts {
     /// All parts as unread, and then those that were read. So wherever the writing ends, no part counts as read without its links.
     pub fn in_order_of_writing(&self) -> impl Iterator<Item = Part> {
         let read = self.iter().filter(|(cid, links)| *links == Links::Known && !cid.is_raw());
-        self.iter().map(|(cid, links)| (cid, links.min(Links::Unknown))).chain(read)
+        self.iter().map(|(cid, links)| (cid, if cid.is_raw() { links } else { links.min(Links::Unknown) })).chain(read)
     }
 
     /// Returns whether the part is new.
     fn add(&mut self, cid: Cid, links: Links) -> bool {
-        let links = if cid.is_raw() { Links::Known } else { links };
         let before = self.0.get(&cid).copied();
         self.0.insert(cid, before.map_or(links, |before| before.max(links)));
         before.is_none()
@@ -144,6 +145,8 @@ mod tests {
 
         parts.add_root(block(0x55, 1));
 
+        assert_eq!(parts.unexplored(), Some(block(0x55, 1)), "no member has shown it yet");
+        parts.supply(block(0x55, 1), StoredLinks::Stored(Vec::new()));
         assert!(parts.unread().any(|cid| cid == block(0x70, 1)) && parts.unexplored().is_none());
         let version_0 = block(0x70, 1).other_version().expect("version 0");
         parts.add_root(version_0);

@@ -48,7 +48,7 @@ impl Sparing {
 }
 
 impl MainCluster {
-    /// Fails if a member that can have a trash does not list it.
+    /// Fails if a member does not list it. A Go peer cannot, and can also have a pin of these blocks in an open batch.
     pub(super) async fn trash_of_members(&self, purged: Vec<Cid>) -> Result<Sparing, ClusterError> {
         let mut sparing = Sparing { purged, ..Sparing::default() };
         let mut members = self.roster.voters().await?;
@@ -59,14 +59,9 @@ impl MainCluster {
                 let page = match in_time(&*self.parts.clock, CALL_TIMEOUT, pages.next()).await {
                     Some(Some(Ok(page))) => page,
                     Some(None) => break,
-                    Some(Some(Err(error)))
-                        if error.is_unknown_call() && self.health.is_reference(member).await == Ok(true) =>
-                    {
-                        break;
-                    }
                     _ => {
                         return Err(ClusterError::Invalid(format!(
-                            "nothing was deleted, because {} does not list its trash, which can need these blocks: start \
+                            "nothing was deleted, because {} does not list its trash and its latest pins, which can need these blocks: start \
                              or upgrade it, or if its data is lost, remove it with `ipfs-cluster-ctl peers rm`",
                             self.roster.title(&member)
                         )));
@@ -90,7 +85,7 @@ impl MainCluster {
             match (walk.next().await?, walk.doubt()) {
                 (_, Some(Doubt::Anything(pin) | Doubt::Trash(pin))) => Err(ClusterError::Invalid(format!(
                     "nothing was deleted, because {pin} in the trash can need these blocks, and a peer cannot show what it has of \
-                     it: see `ipfs-cluster-ctl health`. A Go peer never can, nor a Kubo that has no pins or denies it: then run \
+                     it: see `ipfs-cluster-ctl health`. A Kubo that has no pins or denies it never can: then run \
                      `ipfs-cluster-ctl ipfs gc`, which also deletes the content of the trash"
                 ))),
                 (Some(blocks), _) => {
