@@ -198,9 +198,11 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }
     }
+    // Afterwards, the peer that is asked can have left.
+    let unreached_before = unreached(client, peer).await;
     client.peer_rm(peer).await?;
     if no_wait || cannot_drain {
-        warn_of_unreached(client, peer, name).await;
+        warn_of_unreached(unreached_before, name);
         return Ok(());
     }
     let last = wait_until_drained(client, peer, true).await?;
@@ -217,25 +219,31 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
         }
         _ => eprintln!("{name} is not a member any more"),
     }
-    warn_of_unreached(client, peer, name).await;
+    warn_of_unreached(unreached(client, peer).await.or(unreached_before), name);
     Ok(())
 }
 
-/// Names the crdt members that have missed a removal. With raft, a removed peer cannot change anything.
-async fn warn_of_unreached(client: &Client, removed: &PeerId, name: &str) {
-    let (Ok(health), Ok(state)) = (client.cluster_health().await, client.state_info().await) else { return };
-    if state.history.is_none() {
-        return;
+/// The names of the crdt members that miss a removal. With raft, a removed peer cannot change anything. `None`: it is not known.
+async fn unreached(client: &Client, removed: &PeerId) -> Option<Vec<String>> {
+    if client.state_info().await.ok()?.history.is_none() {
+        return Some(Vec::new());
     }
+    let mut members = client.cluster_health().await.ok()?.peers;
     // One that has just gone down still counts as present, by its last ping.
-    let asked: Vec<PeerInfo> = async { client.peers().await?.try_collect().await }.await.unwrap_or_default();
-    let is_unreached = |member: &&MemberHealth| !asked.iter().any(|it| it.id == member.peer && it.error.is_empty());
-    for member in health.peers.iter().filter(|member| member.peer != Some(*removed)).filter(is_unreached) {
-        let title =
-            member.peer.filter(|_| member.peername.is_empty()).map_or(member.peername.clone(), |it| it.to_string());
+    let asked: Vec<PeerInfo> = client.peers().await.ok()?.try_collect().await.ok()?;
+    let has_answered = |member: &MemberHealth| asked.iter().any(|it| it.id == member.peer && it.error.is_empty());
+    members.retain(|member| member.peer != Some(*removed) && !has_answered(member));
+    let title = |member: MemberHealth| {
+        member.peer.filter(|_| member.peername.is_empty()).map_or(member.peername, |it| it.to_string())
+    };
+    Some(members.into_iter().map(title).collect())
+}
+
+fn warn_of_unreached(titles: Option<Vec<String>>, name: &str) {
+    for title in titles.iter().flatten() {
         eprintln!(
             "warning: peer {} does not answer, and accepts the changes of {name} until it reaches another member",
-            terminal::harmless(&title)
+            terminal::harmless(title)
         );
     }
 }
