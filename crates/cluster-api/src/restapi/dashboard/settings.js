@@ -35,7 +35,14 @@ function cells({ key, value, origin, differs }, group, refresh) {
 /** @param {Setting[]} group */
 function edit(group) {
   const inputs = group.map(({ value, is_secret }) => h("input", { value: is_secret ? "" : bare(value), required: is_secret, autocomplete: "off" }));
-  const save = () => send(Object.fromEntries(group.map(({ key }, at) => [key, inputs[at].value.trim()])));
+  const save = async () => {
+    const fields = group.map(({ key, value, is_secret }, at) => ({ key, text: inputs[at].value.trim(), shown: is_secret ? null : bare(value) }));
+    // Somebody else can have changed the other keys since this page was loaded.
+    const changed = fields.filter(({ text, shown }) => text !== shown);
+    // Without a change, the values of this peer become those of the cluster.
+    const sent = changed.length > 0 || group[0].origin === "cluster" ? changed : fields;
+    if (sent.length > 0) await send(Object.fromEntries(sent.map(({ key, text }) => [key, text])));
+  };
   return ask("Change at all peers", group.map(({ key }, at) => field(key, inputs[at])), "Save", save);
 }
 

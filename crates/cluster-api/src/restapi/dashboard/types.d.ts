@@ -15,7 +15,7 @@ type Token = { id: string; name: string; user: string; role: string; created_at:
 
 type Peer = { peer: string; peername: string };
 type Member = Peer & { state: string; free_bytes?: number; last_seen?: string; pinset: string };
-type PeerInfo = { id: string; ipfs?: { error: string } };
+type PeerInfo = { id: string; error?: string; ipfs?: { error: string } };
 type Space = { used_bytes?: number; total_bytes?: number; release?: string } | null;
 type Links = Record<string, string[] | null> | null;
 type Graph = { cluster_links: Links; ipfs_links: Links; cluster_to_ipfs: Record<string, string> | null };
