@@ -20,6 +20,8 @@ pub(super) async fn create(api: &RestApi, request: &ApiRequest) -> Result<Answer
     let lifetime = LIFETIME.given(&request.query).unwrap_or("1h").parse().ok().filter(|span: &GoDuration| span.0 > 0);
     let lifetime = lifetime.map(GoDuration::get).filter(|lifetime| *lifetime <= LIFETIME_MAX);
     let lifetime = lifetime.ok_or_else(|| invalid("invalid lifetime: use a duration such as 30m, up to 168h"))?;
+    let login_left = request.user.as_ref().and_then(|user| user.time_left(api.clock.now().wall));
+    let lifetime = login_left.map_or(lifetime, |left| left.min(lifetime));
     let mut addresses = api.rpc.call::<Cluster::ID>(Target::Local, ()).await?.addresses.unwrap_or_default();
     // A host, its TCP port, and the peer ID.
     addresses.retain(|address| address.iter().count() == 3);

@@ -11,6 +11,9 @@ pub trait Invitations: Send + Sync + 'static {
     /// Expects a guest for this time.
     async fn invite(&self, guest: PeerId, lifetime: Duration) -> Result<(), ClusterError>;
 
+    /// Ends the invitations that were made with this token. No record shows the revocation of one that only this peer has.
+    async fn end_invitations(&self, token: String);
+
     /// Whether any guest is expected.
     async fn expects_guests(&self) -> bool;
 

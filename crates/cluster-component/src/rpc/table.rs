@@ -264,6 +264,8 @@ rpc_table! {
         Open unary PeerAdd (PeerId) -> PeerInfo = |c, peer| c.members.peer_add(peer);
         /// Expects a guest for some time.
         Closed unary Invite ((PeerId, std::time::Duration)) -> () = |c, (guest, lifetime)| c.invitations.invite(guest, lifetime);
+        /// Ends the invitations that were made with the token that has this ID.
+        Closed unary EndInvitations (String) -> () = |c, token| c.invitations.end_invitations(token).map(Ok::<_, RpcError>);
         /// Whether any guest is expected.
         Closed unary ExpectsGuests (()) -> bool = |c, ()| c.invitations.expects_guests().map(Ok::<_, RpcError>);
         /// Ends the invitation of a guest, and makes all members trust its peer.

@@ -126,6 +126,12 @@ impl User {
         let end = (!lifetime.is_zero()).then(|| now.unix_secs().saturating_add_unsigned(lifetime.as_secs()));
         [end, self.until].into_iter().flatten().min()
     }
+
+    /// For how long the token of this user is still valid, if it expires.
+    #[must_use]
+    pub fn time_left(&self, now: Timestamp) -> Option<Duration> {
+        self.until.map(|until| Timestamp::from_unix(until, 0).saturating_since(now))
+    }
 }
 
 /// Why a request is refused. Each API puts it into its own form.

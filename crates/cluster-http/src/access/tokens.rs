@@ -3,6 +3,7 @@
 
 use super::token_file::{Stored, check_count, is_current};
 use super::{Guard, Refused, Unreached, User, Users, admin, random_hex};
+use cluster_component::rpc::{Cluster, Target};
 use cluster_types::access::{Role, TokenInfo};
 use cluster_types::account::{RecordEdits, TOKENS};
 use http::StatusCode;
@@ -116,13 +117,13 @@ impl Guard {
                 "no token has this ID at this peer: see `ipfs-cluster-ctl token ls`",
             ));
         }
-        match key_of(id) {
-            Some(key) => self.users.edit(vec![(key, None)]).await,
-            None => self
-                .configured()
-                .map_or(Ok(()), |configured| configured.tokens.revoke(id))
-                .map(|()| Unreached::default()),
+        if let Some(key) = key_of(id) {
+            return self.users.edit(vec![(key, None)]).await;
         }
+        self.configured().map_or(Ok(()), |configured| configured.tokens.revoke(id))?;
+        let _a_peer_that_does_not_run_has_none =
+            self.users.rpc.call::<Cluster::EndInvitations>(Target::Local, id.to_owned()).await;
+        Ok(Unreached::default())
     }
 
     pub(super) fn manages_cluster(&self, user: &User) -> bool {

@@ -42,6 +42,10 @@ impl Invitations for MainCluster {
         Ok(())
     }
 
+    async fn end_invitations(&self, token: String) {
+        self.expected_guests().retain(|_, expected| expected.by.token != token);
+    }
+
     async fn expects_guests(&self) -> bool {
         !self.expected_guests().is_empty()
     }

@@ -266,6 +266,7 @@ component! {
 component! {
     Invitations {}
     later invite(PeerId, std::time::Duration) -> Answer<()>;
+    later end_invitations(String) -> ();
     later expects_guests() -> bool;
     later admit(PeerId, PeerId) -> Answer<bool>;
 }

@@ -146,6 +146,28 @@ fn proc_an_invitation_ends_with_its_admin() {
 }
 
 #[test]
+fn proc_an_invitation_ends_with_the_token_of_a_user_of_the_file() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let mut program = service();
+    program.env("CLUSTER_RESTAPI_BASICAUTHCREDENTIALS", "root:a-long-password");
+    let _founder = first.start(program, &["up"], "").until_up();
+    let root = Admin("root:a-long-password".into());
+    let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).expect("JSON");
+    let token = json(&root.until_ok(&first, "--enc json token create joining --lifetime 10m"));
+    let mut program = ctl();
+    program
+        .env("CLUSTER_TOKEN", token["token"].as_str().expect("a token"))
+        .env("CLUSTER_HOST", "http://127.0.0.1:9094");
+    let invitation = json(&first.run(program, &["--enc", "json", "peers", "invite"]).stdout);
+    assert!(invitation["expires_at"].as_str().expect("a time") <= token["expires_at"].as_str().expect("a time"));
+
+    root.ok(&first, &format!("token rm {}", token["id"].as_str().expect("an ID")));
+
+    assert!(start(&second, invitation["command"].as_str().expect("a command")).failure().contains("has expired"));
+}
+
+#[test]
 fn proc_an_invited_trial_brings_neither_its_settings_nor_its_trust_in_everybody() {
     let Some(machines) = Machines::new() else { return };
     let [first, trial] = [1, 2].map(|number| Host::new(&machines, number));
