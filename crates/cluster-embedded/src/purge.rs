@@ -9,7 +9,7 @@ use dag::links::Walk;
 use std::collections::HashMap;
 
 impl Node {
-    /// This takes about 300 bytes of memory for each block of the content.
+    /// This takes about 400 bytes of memory for each block of the content.
     pub(crate) fn purge(&self, content: &[Cid], roots: Roots<'_>) -> Result<Purged, BlockError> {
         let mut blocks = HashMap::new();
         for cid in content {

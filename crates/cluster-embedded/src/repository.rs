@@ -81,6 +81,16 @@ impl Repository {
         Ok(rebuilt)
     }
 
+    /// Has the datastore record the state of the disks. It counts as older than one that is away now.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn note_disks(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<(), StartError> {
+        let blocks = Self::open(config, folder, store)?.store;
+        let noted = blocks.end_adoption().and_then(|()| blocks.close());
+        noted.map_err(|error| StartError { component: "embedded", reason: error.to_string() })
+    }
+
     /// The size of all segments in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {

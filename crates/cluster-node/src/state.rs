@@ -315,18 +315,14 @@ impl Offline {
                 )?
             }
         };
-        if let Err(error) = self.note_disks() {
+        // Otherwise a copy of the datastore that is restored later would count as new, and not as older than their blocks.
+        if let Some((config, folder)) = &self.node_with_disks
+            && let Err(error) = cluster_embedded::Repository::note_disks(config, folder, self.store())
+        {
             tracing::warn!(%error, "cannot read the disks of the embedded IPFS node: start the peer before you copy its folder");
         }
         self.store.close()?;
         Ok(imported)
-    }
-
-    /// Has the datastore record the state of the disks, as a start does. Otherwise a copy of it that is restored later would
-    /// count as new, and not as older than their blocks.
-    fn note_disks(&self) -> Result<(), Box<dyn std::error::Error>> {
-        let Some((config, folder)) = &self.node_with_disks else { return Ok(()) };
-        Ok(cluster_embedded::Repository::open(config, folder, self.store())?.close()?)
     }
 
     /// Returns a summary of the DAG of the crdt.

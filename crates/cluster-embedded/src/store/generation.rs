@@ -6,6 +6,9 @@
 //!
 //! Before that, the index has the number that is about to be written. So a disk is ahead of that only if the datastore is in
 //! an older state, and can lack the pins of its blocks. The node's own folder has such a file only for this.
+//!
+//! The index also has the ID of each listed path. A wrong disk there would hide that the right one is away, and get blocks that are
+//! gone when that is back.
 
 use super::disks::{Disk, Disks};
 use super::index::{COMING, Index};
@@ -18,6 +21,8 @@ use std::path::PathBuf;
 
 const OLDER: &str = "it is in an older state than the peer has left it in. If the newer one is lost, \
                      `ipfs-cluster-service embedded rebuild` accepts this one";
+
+const MISPLACED: &str = "it is not the disk that was at this path, but an older state or a replaced one";
 
 /// The content of the file: `ID NUMBER`.
 #[derive(Clone)]
@@ -76,7 +81,7 @@ impl Generation {
 }
 
 /// Whether a disk is in an older state. If not, its generation is remembered.
-pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool, BlockError> {
+fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool, BlockError> {
     let found = Generation::read(disk).map_err(|error| BlockError::io(&Generation::path(disk), &error))?;
     let is_older = found.as_ref().map_or(Ok(false), |found| found.is_behind(index))?;
     if found.as_ref().map_or(Ok(false), |found| found.is_ahead(index))?
@@ -88,10 +93,29 @@ pub(super) fn is_older(disks: &Disks, disk: &Disk, index: &Index) -> Result<bool
     Ok(is_older)
 }
 
+/// Why a further disk is not what the datastore has left at any listed path. If it is, its generation is remembered.
+fn staleness(disks: &Disks, disk: &Disk, index: &Index) -> Result<Option<String>, BlockError> {
+    let ids = index.disk_ids()?;
+    let former = ids.get(&disk.name().to_string());
+    if is_older(disks, disk, index)? {
+        let found = Generation::read(disk).ok().flatten();
+        let is_of_other_path = found.is_some_and(|it| former != Some(&it.id) && ids.values().any(|id| *id == it.id));
+        return Ok(Some(if is_of_other_path { MISPLACED } else { OLDER }.into()));
+    }
+    let (Some(former), Some(found)) = (former, disk.generation.lock().clone()) else { return Ok(None) };
+    // An unknown ID shows an older datastore instead. A rebuild has forgotten the former one, and takes what is there.
+    let is_retired = !ids.values().any(|id| *id == found.id) && index.generation(&found.coming_id())? > 0;
+    if is_retired && index.generation(former)? > 0 {
+        disk.generation.lock().take();
+        return Ok(Some(MISPLACED.into()));
+    }
+    Ok(None)
+}
+
 /// Why a lost disk that has returned cannot be used. Two disks with one ID would make each other look older.
 pub(super) fn refusal(disks: &Disks, disk: &Disk, index: &Index) -> Result<Option<String>, BlockError> {
-    if is_older(disks, disk, index)? {
-        return Ok(Some(OLDER.into()));
+    if let Some(reason) = staleness(disks, disk, index)? {
+        return Ok(Some(reason));
     }
     let id = disk.id();
     let twin = disks.all.iter().find(|other| !other.is_lost() && id.is_some() && other.id() == id);
@@ -134,9 +158,9 @@ pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
         doubt(index, segments.into_keys())?;
     }
     for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
-        match is_older(disks, disk, index) {
-            Ok(false) => {}
-            Ok(true) => disk.lose(OLDER.into()),
+        match staleness(disks, disk, index) {
+            Ok(None) => {}
+            Ok(Some(reason)) => disk.lose(reason),
             Err(BlockError::Index(error)) => return Err(error.into()),
             Err(error) => disk.lose(error.to_string()),
         }
@@ -144,8 +168,8 @@ pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
     separate_copies(disks, index)
 }
 
-/// Of the disks with one ID, the one whose path had it is the original. A copy at a new path goes its own way from now on. At any
-/// other, it hides a disk that is away, and a collection would take the blocks of the original for its duplicates.
+/// Of the disks with one ID, the one whose path had it is the original. A copy of that at a new path goes its own way from now on. Any
+/// other can hide a disk that is away, and a collection would take the blocks of the original for its duplicates.
 fn separate_copies(disks: &Disks, index: &Index) -> Result<(), BlockError> {
     let former = index.disk_ids()?;
     let former_id = |disk: &Disk| former.get(&disk.name().to_string()).cloned();
@@ -159,9 +183,10 @@ fn separate_copies(disks: &Disks, index: &Index) -> Result<(), BlockError> {
             continue;
         }
         disk.generation.lock().take();
-        match former_id(disk) {
-            Some(_) => disk.lose(copy_of(original)),
-            None => drop(disk.calls.remove(&Generation::path(disk))),
+        if former_id(disk).is_none() && former_id(original) == original.id() {
+            let _read_only = disk.calls.remove(&Generation::path(disk));
+        } else {
+            disk.lose(copy_of(original));
         }
     }
     Ok(())
@@ -201,12 +226,14 @@ impl Blockstore {
                     tracing::debug!(%error, disk = %disk.name(), "cannot record the state of a disk");
                 }
                 Err(error) => {
+                    counted.remove(&at);
                     self.disks.note_failure(at, &error);
                     *disk.unrecorded.lock() = Some(error);
                 }
             }
         }
-        if let Err(error) = self.remember_ids().and_then(|()| self.end_adoption()) {
+        let adopted = if self.lost_disk().is_none() { self.end_adoption() } else { Ok(()) };
+        if let Err(error) = adopted.and(self.remember_ids()) {
             tracing::debug!(%error, "cannot record the IDs of the disks");
         }
     }
@@ -221,9 +248,9 @@ impl Blockstore {
         Ok(if ids == former { Ok(()) } else { self.index.set_disk_ids(&ids) }?)
     }
 
-    /// Once a new datastore knows the listed disks, any other ID shows that it has gone back to an older state.
-    fn end_adoption(&self) -> Result<(), BlockError> {
-        if !self.index.adopts_disks()? || self.lost_disk().is_some() {
+    /// Has a new datastore take no further disks as they are. Any other ID then shows that it has gone back to an older state.
+    pub(crate) fn end_adoption(&self) -> Result<(), BlockError> {
+        if !self.index.adopts_disks()? {
             return Ok(());
         }
         for found in self.disks.all.iter().filter_map(|disk| disk.generation.lock().clone()) {
@@ -242,6 +269,11 @@ impl Blockstore {
         let last = disk.generation.lock().clone().map_or_else(Generation::first, Ok).map_err(failed)?;
         let next = Generation { number: last.number.saturating_add(1), ..last };
         self.index.set_generation(&next.coming_id(), next.number)?;
+        // After a crash, a new ID must not look like a retired one.
+        let mut ids = self.index.disk_ids()?;
+        if ids.get_mut(&disk.name().to_string()).is_some_and(|id| std::mem::replace(id, next.id.clone()) != next.id) {
+            self.index.set_disk_ids(&ids)?;
+        }
         self.index.sync()?;
         let text = format!("{} {}\n", next.id, next.number);
         let file = path.clone();

@@ -288,6 +288,54 @@ async fn a_start_takes_no_copy_of_one_disk_for_another_that_is_away() {
 }
 
 #[tokio::test]
+async fn a_disk_that_was_replaced_is_not_taken_for_its_successor() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let (folder, store) = stopped(filled(config.clone(), 2).await).await;
+    let old = shelf.unmount(0);
+    fs::write(shelf.disk(0).join("marker"), "").expect("written");
+    let made = reopen_with(config.clone(), folder, store);
+    fill(&made, 2..4).await;
+    let (folder, store) = stopped(made).await;
+    fs::remove_dir_all(shelf.disk(0)).expect("removed");
+    shelf.mount(0, &old);
+
+    let made = reopen_with(config.clone(), folder, store);
+
+    assert!(warnings(&made).await.contains("not the disk that was at this path") && made.node.repo_gc().await.is_err());
+    let (folder, store) = stopped(made).await;
+    drop(Repository::rebuild(&config, folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+    assert_eq!(missing(&reopen_with(config, folder, store), 4).await, [2, 3]);
+}
+
+#[tokio::test]
+async fn a_new_datastore_collects_nothing_next_to_two_disks_with_one_id() {
+    let shelf = Shelf::new();
+    let (folder, _lost) = stopped(filled(shelf.config("0", &["20MB"]), 2).await).await;
+    let copying = Command::new("cp").arg("-aT").args([shelf.disk(0), shelf.disk(1)]).status();
+    assert!(copying.expect("cp runs").success());
+
+    let made = reopen_with(shelf.config("0", &["20MB"; 2]), folder, Arc::new(MemoryStore::new()));
+
+    assert!(warnings(&made).await.contains("a copy of the disk") && made.node.repo_gc().await.is_err());
+}
+
+#[tokio::test]
+async fn a_datastore_that_has_missed_a_disk_at_an_import_counts_as_older_than_that() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let (folder, _lost) = stopped(filled(config.clone(), 2).await).await;
+    let away = shelf.unmount(0);
+    fs::remove_dir(shelf.disk(0)).expect("removed");
+    let store = Arc::new(MemoryStore::new());
+
+    Repository::note_disks(&config, folder.path(), Arc::clone(&store) as _).expect("noted");
+
+    shelf.mount(0, &away);
+    assert!(reopen_with(config, folder, store).folder.path().join("pins-older").exists());
+}
+
+#[tokio::test]
 async fn a_disk_whose_generation_cannot_be_written_is_reported_and_gets_no_blocks() {
     let shelf = Shelf::new();
     let made = filled(shelf.config("0", &["20MB"]), 1).await;
