@@ -2,6 +2,7 @@
 //! again when they change. `rules` reads and applies one list, and `shared` has those of the cluster.
 
 pub(crate) mod rules;
+mod saved;
 pub(crate) mod shared;
 
 use crate::node::Node;

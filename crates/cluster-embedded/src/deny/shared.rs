@@ -2,6 +2,7 @@
 
 use super::LIST_BYTES_MAX;
 use super::rules::{Rules, Verdict};
+use super::saved::Saved;
 use crate::node::Node;
 use bytes::Bytes;
 use cluster_component::config::Live;
@@ -19,7 +20,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,7 @@ const RETRIED_AFTER: Duration = Duration::from_secs(60);
 const DOWNLOADED_WITHIN: Duration = Duration::from_secs(10 * 60);
 
 pub(crate) struct Shared {
+    saved: Saved,
     rules: Live<Rules>,
     urls: Live<BTreeSet<String>>,
     folder: PathBuf,
@@ -93,14 +95,16 @@ fn likely_mistake(rule: &str) -> Option<&'static str> {
 }
 
 impl Shared {
-    pub(crate) fn new(list: Live<Denylist>, folder: PathBuf) -> Self {
-        let rules = list.map(|list| {
+    pub(crate) fn new(recorded: &Live<Denylist>, node_folder: &Path) -> Self {
+        let saved = Saved::open(recorded, node_folder.join("denylist.json"));
+        let rules = saved.list.map(|list| {
             // The entries have no order, so exceptions win.
             let mut lines = Vec::from_iter(list.rules.iter().map(String::as_str));
             lines.sort_by_key(|line| line.starts_with(['!', '+', '-']));
             Rules::parse(lines.join("\n").as_bytes(), &mut |_, _| {}).unwrap_or_default()
         });
-        Self { rules, urls: list.map(|list| list.subscriptions.clone()), folder, downloads: RwLock::default() }
+        let urls = saved.list.map(|list| list.subscriptions.clone());
+        Self { saved, rules, urls, folder: node_folder.join("subscriptions"), downloads: RwLock::default() }
     }
 
     /// An exception wins, so a new rule for what it allows would deny nothing.
@@ -138,7 +142,7 @@ impl Shared {
             }),
             None => Some(format!("the denylist {} is not downloaded yet", name_of(url))),
         };
-        self.urls.get().iter().filter_map(warning).collect()
+        self.urls.get().iter().filter_map(warning).chain(self.saved.warning()).collect()
     }
 
     fn path_of(&self, url: &str) -> PathBuf {
@@ -178,6 +182,8 @@ impl Node {
         let Some(shared) = self.own.denied.shared.clone() else { return };
         let mut urls = shared.urls.get();
         blocking(|| shared.load(&urls));
+        let saving = Arc::clone(&shared);
+        tasks.spawn_until_stopped("ipfs saved denylist", async move { saving.saved.keep_saving().await });
         let node = Arc::clone(self);
         tasks.spawn_until_stopped("ipfs subscriptions", async move {
             loop {

@@ -70,6 +70,28 @@ fn proc_the_first_request_at_a_gateway_obeys_a_rule_that_its_peer_has_missed() {
 }
 
 #[test]
+fn proc_a_rule_outlives_the_loss_of_the_datastore_until_the_list_changes() {
+    let (places, mut peers) = cluster(&[&service], |_| {});
+    let cid = add_at(&peers[0], &places, b"content");
+    deny(&peers[0], &["add", &cid]);
+    let saved = places[0].path().join("embedded/denylist.json");
+    until(&peers[0], &["deny", "ls"], |_| saved.exists());
+    peers[0].stop();
+    std::fs::remove_dir_all(places[0].path().join("fjall")).expect("removed");
+    let served = |peer: &Peer| {
+        let gateway = peer.gateway.as_ref().expect("a gateway").replace(':', "/");
+        response(send(&gateway, &format!("GET /ipfs/{cid}"), "", 0))[9..12].to_owned()
+    };
+
+    let again = peers[0].again();
+
+    assert_eq!(served(&again), "410");
+    until(&again, &["health"], |health| health.contains("has lost the denylist"));
+    ["add", "rm"].into_iter().for_each(|change| deny(&again, &[change, &cid]));
+    assert_eq!(served(&again), "200");
+}
+
+#[test]
 fn proc_a_subscription_keeps_its_last_good_rules_over_a_restart_and_yields_to_an_exception() {
     keeps_its_rules_after("<html>Bad Gateway");
     keeps_its_rules_after("# Bad Gateway");
