@@ -238,13 +238,17 @@ impl Blockstore {
         }
     }
 
+    /// A lost disk keeps its ID. If that is at another path now, it gets the one that was there: disks can change places one by one.
     fn remember_ids(&self) -> Result<(), BlockError> {
         let former = self.index.disk_ids()?;
-        let id_by_path = |disk: &Disk| {
-            let path = disk.name().to_string();
-            if disk.is_lost() { former.get(&path).cloned() } else { disk.id() }.map(|id| (path, id))
-        };
-        let ids = self.disks.all.iter().skip(1).filter_map(id_by_path).collect();
+        let (lost, usable): (Vec<_>, Vec<_>) = self.disks.all.iter().skip(1).partition(|disk| disk.is_lost());
+        let mut ids = BTreeMap::from_iter(usable.iter().filter_map(|disk| Some((disk.name().to_string(), disk.id()?))));
+        let present = ids.clone();
+        let displaced_by = |id: &&String| former.get(present.iter().find(|(_, other)| other == id)?.0);
+        for path in lost.iter().map(|disk| disk.name().to_string()) {
+            let mut chain = std::iter::successors(former.get(&path), displaced_by).take(present.len() + 1);
+            ids.extend(chain.find(|id| !present.values().any(|other| other == *id)).map(|id| (path, id.clone())));
+        }
         Ok(if ids == former { Ok(()) } else { self.index.set_disk_ids(&ids) }?)
     }
 
@@ -270,8 +274,9 @@ impl Blockstore {
         let next = Generation { number: last.number.saturating_add(1), ..last };
         self.index.set_generation(&next.coming_id(), next.number)?;
         // After a crash, a new ID must not look like a retired one.
-        let mut ids = self.index.disk_ids()?;
-        if ids.get_mut(&disk.name().to_string()).is_some_and(|id| std::mem::replace(id, next.id.clone()) != next.id) {
+        if last.number == 0 {
+            let mut ids = self.index.disk_ids()?;
+            ids.entry(disk.name().to_string()).and_modify(|id| id.clone_from(&next.id));
             self.index.set_disk_ids(&ids)?;
         }
         self.index.sync()?;

@@ -828,6 +828,22 @@ async fn disks_that_change_places_while_in_use_stop_collections_until_their_segm
 }
 
 #[tokio::test]
+async fn disks_can_change_places_one_after_the_other() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 3]);
+    let mut made = restarted(filled(config.clone(), 8).await, config.clone()).await;
+    let away = [0, 1, 2].map(|disk| shelf.unmount(disk));
+
+    for disk in 0..3 {
+        shelf.mount(disk, &away[(disk + 1) % 3]);
+        made = restarted(made, config.clone()).await;
+    }
+
+    assert_eq!(missing(&made, 8).await, [0; 0]);
+    until_all_are_back(&made).await;
+}
+
+#[tokio::test]
 async fn a_disk_is_not_empty_once_a_missing_segment_is_back() {
     let shelf = Shelf::new();
     let made = restarted(filled(shelf.config("0", &["20MB"]), 1).await, shelf.config("20MB", &["0"])).await;
