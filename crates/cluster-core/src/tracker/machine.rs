@@ -101,6 +101,9 @@ pub enum Event {
     Retry(Cid),
     /// The copy of a pin that this peer should hold is not whole. The text describes the damage.
     Damaged(Cid, String),
+    /// A damaged copy can be whole again, or its blocks can be had: its repair is due now. A copy that is kept for other
+    /// peers gets one attempt.
+    Repairable(Cid),
     /// The copy was read and found whole.
     Checked(Cid),
     /// The daemon was asked whether it has pinned this CID as it should.
@@ -302,6 +305,7 @@ impl Tracker {
             Event::Recover(cid) => step.recover(cid)?,
             Event::Retry(cid) => step.retry(cid)?,
             Event::Damaged(cid, damage) => step.damaged(cid, &damage)?,
+            Event::Repairable(cid) => step.repairable(cid)?,
             Event::Checked(cid) => step.checked(cid)?,
             Event::Observed(cid, held) => step.observed(cid, held)?,
             Event::Held(cid) => step.held(cid)?,

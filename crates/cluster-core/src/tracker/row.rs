@@ -38,7 +38,7 @@ pub enum Class {
     /// To be pinned: all others.
     Normal = 3,
     /// To be pinned although other peers should hold it: it was to be pinned here when it was given to them, and its
-    /// content may be nowhere else.
+    /// content may be nowhere else. Or it is damaged, and can be whole again.
     Kept = 4,
     /// To be pinned: a copy that is damaged or lost here, or that was allocated to this peer in addition to or instead
     /// of another.

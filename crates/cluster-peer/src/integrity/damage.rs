@@ -71,8 +71,12 @@ impl Integrity {
         let verified = self.read_copy(pin, reading).await?;
         match &verified {
             Some(verified) if verified.is_whole() => {
-                let record =
-                    || self.keep_due_if_direct(pin).and_then(|()| self.index()?.take(vec![Event::Checked(pin.cid)]));
+                let record = || {
+                    self.keep_due_if_direct(pin)?;
+                    // Only a repair removes a mark, because the connector must also learn that the copy is whole.
+                    let event = if self.is_marked(&pin.cid)? { Event::Repairable } else { Event::Checked };
+                    self.index()?.take(vec![event(pin.cid)])
+                };
                 if let Err(error) = blocking(record) {
                     tracing::error!(%error, "cannot record the time of a check");
                 }
@@ -243,7 +247,8 @@ impl Integrity {
             let mut events = Vec::new();
             for cid in cids {
                 if self.has_copy(&cid)? {
-                    events.push(Event::Damaged(cid, NOTICED.to_owned()));
+                    let is_kept = self.index()?.row(&cid)?.is_some_and(|row| row.is_surplus());
+                    events.push(if is_kept { Event::Repairable(cid) } else { Event::Damaged(cid, NOTICED.to_owned()) });
                 } else if !former::is_held(&*self.durable, &cid)? {
                     self.unmark(&cid)?;
                 }
@@ -254,7 +259,7 @@ impl Integrity {
 
     /// Ends the pauses of the repairs that have failed.
     fn retry_repairs(&self) -> Result<(), TrackerError> {
-        self.each_page_of_marks(|cids| Ok(self.index()?.take(cids.into_iter().map(Event::Recover).collect())?))
+        self.each_page_of_marks(|cids| Ok(self.index()?.take(cids.into_iter().map(Event::Repairable).collect())?))
     }
 
     fn each_page_of_marks(&self, visit: impl Fn(Vec<Cid>) -> Result<(), TrackerError>) -> Result<(), TrackerError> {

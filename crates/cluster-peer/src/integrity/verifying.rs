@@ -2,7 +2,7 @@
 //! failed.
 
 use super::Integrity;
-use super::damage::{NOTICED, Reading, describe};
+use super::damage::{Reading, describe};
 use super::{Index, stopped};
 use cluster_component::component::Pace;
 use cluster_component::errors::TrackerError;
@@ -12,7 +12,7 @@ use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::machine::Event;
 use cluster_core::tracker::row::Row;
 use cluster_types::integrity::{CheckResult, CopyCheck, DAMAGED, KEPT_DAMAGED};
-use cluster_types::{Cid, TrackerStatus};
+use cluster_types::{Cid, Pin, TrackerStatus};
 use futures::channel::mpsc::{Sender, channel};
 use futures::{FutureExt, SinkExt, StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
@@ -155,7 +155,11 @@ impl Integrity {
         reading: Reading,
     ) -> Result<Option<(CopyCheck, u32)>, TrackerError> {
         let report = |result, bytes, error| Some((self.report(Some(cid), result, bytes, error), 0));
-        if let Some(pin) = self.pin_with_copy(&cid).await? {
+        let pin = match self.pin_with_copy(&cid).await? {
+            None => self.pin_with_kept_damage(cid).await?,
+            pin => pin,
+        };
+        if let Some(pin) = pin {
             let _turn = self.verifying.acquire().await;
             return Ok(match self.check_held(&pin, &reading).await {
                 Ok(Some(found)) if found.is_whole() => report(CheckResult::Whole, found.bytes, String::new()),
@@ -178,9 +182,6 @@ impl Integrity {
         }
         let (pin, row) = self.own_pin_and_row(cid).await?;
         Ok(match row {
-            Some(row) if pin.is_none() && row.is_surplus() && self.is_marked(&cid)? => {
-                report(CheckResult::Damaged, 0, format!("{KEPT_DAMAGED}: {NOTICED}"))
-            }
             // The peer that has named the pin can have got it first.
             _ if pin.is_none() && (is_of_all || self.state.contains(&cid)?) => None,
             Some(row) if row.is_damaged() => {
@@ -190,6 +191,13 @@ impl Integrity {
             Some(row) if row.has_failed() => report(CheckResult::Missing, 0, row.error),
             _ => report(CheckResult::Pending, 0, String::new()),
         })
+    }
+
+    /// Returns a pin if this peer keeps a damaged copy of it for others. No repair is under way that would read it.
+    async fn pin_with_kept_damage(&self, cid: Cid) -> Result<Option<Pin>, TrackerError> {
+        let (own, row) = self.own_pin_and_row(cid).await?;
+        let is_kept = own.is_none() && row.is_some_and(|row| row.is_surplus()) && self.is_marked(&cid)?;
+        Ok(if is_kept { blocking(|| self.state.get(&cid))? } else { None })
     }
 
     /// Reports each repair when it has succeeded, or when one more attempt has failed.

@@ -400,7 +400,8 @@ impl TrackerShell {
         let lacks_content = |error: &ConnectorError| !matches!(error, ConnectorError::Unavailable(_));
         pinned.map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })?;
         if is_repair {
-            self.integrity.finish_repair(&pin).await.map_err(failure)?;
+            let checked = self.integrity.finish_repair(&pin).await;
+            checked.map_err(|reason| Failure { lacks_content: true, ..failure(reason) })?;
         }
         let Some(due) = due_check else { return Ok(reached) };
         let (followed, sink) = Progresses::follow(&self.progress, *cid);

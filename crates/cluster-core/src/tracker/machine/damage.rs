@@ -35,6 +35,16 @@ impl Step<'_> {
         Ok(())
     }
 
+    pub(super) fn repairable(&mut self, cid: Cid) -> Result<(), StoreError> {
+        let before = read(self.store, &cid)?;
+        if !before.as_ref().is_some_and(Row::is_surplus) {
+            return self.recover(cid);
+        }
+        let after = self.queued(TrackerStatus::REMOTE, Class::Kept, 0, &before);
+        replace(&mut self.batch, &cid, before.as_ref(), after.as_ref());
+        Ok(())
+    }
+
     /// The row of a damaged copy whose repair is due now.
     pub(super) fn due_now(&mut self, cid: Cid, row: &Row) -> Row {
         self.tracker.skipping.note_queued(cid);

@@ -51,14 +51,18 @@ impl SimDisk {
         }
         let generation = |folder: &Path| fs::read(folder.join("generation")).ok();
         let is_stale = generation(&snapshot).is_some_and(|old| generation(&self.mount_point()) != Some(old));
-        self.away_since = Some(now);
-        fs::rename(self.mount_point(), self.place()).expect("moved");
+        self.unmount(now);
         if is_stale {
             fs::rename(snapshot, self.mount_point()).expect("moved");
             return "its disk is back at its snapshot";
         }
-        fs::create_dir(self.mount_point()).expect("made");
         "its disk vanishes"
+    }
+
+    pub(super) fn unmount(&mut self, now: Duration) {
+        self.away_since = Some(now);
+        fs::rename(self.mount_point(), self.place()).expect("moved");
+        fs::create_dir(self.mount_point()).expect("made");
     }
 
     /// What was written to the mount point meanwhile is hidden.

@@ -1,6 +1,7 @@
 //! What a garbage collection keeps of the pins of other peers, and of replaced versions.
 
 use super::cluster::Cluster;
+use super::disk::SimDisk;
 use super::embedded::file;
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
@@ -11,6 +12,7 @@ use cluster_component::ports::{Block, Clock as _};
 use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_peer::former;
 use cluster_testkit::disk::DiskFault;
+use cluster_types::copies::CopyState;
 use cluster_types::store::{DatastoreExt, Table};
 use cluster_types::{
     Cid, Condition, DrainOrder, DrainProgress, DrainState, Edit, Owner, Pin, PinOptions, Purpose, Timestamp,
@@ -83,6 +85,42 @@ fn sim_a_root_that_cannot_be_read_holds_up_collections_and_drains_while_its_pin_
 
     turn_bit_of_root();
     assert_eq!(cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(0))), Some(true));
+}
+
+#[test]
+fn sim_a_kept_copy_counts_again_when_its_disk_returns() {
+    for restarts in [false, true] {
+        let mut cluster = Cluster::of(2, &Setup { embeds: true, has_disk: true, ..setup(1, 1) });
+        let change_disk = |cluster: &mut Cluster, change: fn(&mut SimDisk)| {
+            change(cluster.peers[0].node.as_mut().and_then(|node| node.disk.as_mut()).expect("a disk"));
+        };
+        let own_state = |cluster: &Cluster| {
+            let own = cluster.ask(0, |c| async move { c.status_local(&root(0)).await }).expect("a status").status;
+            CopyState::of(own.status, &own.error)
+        };
+        store(&cluster, 0, file(0));
+        let pin = Pin { allocations: vec![cluster.id(0)], ..Pin::new(root(0), PinOptions::default()) };
+        cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+        cluster.run(30);
+        change_disk(&mut cluster, |disk| disk.unmount(Duration::ZERO));
+        cluster.run(30);
+        cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("ordered");
+        cluster.run(300);
+        cluster.crash(1);
+        assert_eq!(own_state(&cluster), CopyState::KeptDamaged);
+
+        if restarts {
+            cluster.crash(0);
+        }
+        change_disk(&mut cluster, SimDisk::mount);
+        if restarts {
+            cluster.change(0, Peer::start);
+        }
+        cluster.run(300);
+
+        assert_ne!(own_state(&cluster), CopyState::KeptDamaged, "{restarts}");
+        assert_ne!(cluster.ask(0, |c| c.health()).expect("a report").status, Condition::Critical, "{restarts}");
+    }
 }
 
 #[test]
