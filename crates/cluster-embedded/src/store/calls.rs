@@ -243,10 +243,11 @@ impl DiskFile {
         })
     }
 
-    /// Whether this path still leads to it.
+    /// Whether this path still leads to it, and can be opened.
     pub(super) fn is_at(&self, path: &Path) -> io::Result<bool> {
         let identity = |found: Metadata| (found.dev(), found.ino());
-        Ok(identity(self.calls.metadata(path)?) == identity(self.quick(File::metadata)?))
+        let path = path.to_owned();
+        self.quick(move |file| Ok(identity(File::open(path)?.metadata()?) == identity(file.metadata()?)))
     }
 
     fn shared(&self) -> Arc<File> {

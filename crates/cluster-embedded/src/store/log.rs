@@ -50,8 +50,8 @@ struct Active {
 }
 
 impl Active {
-    /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the
-    /// loss.
+    /// Whether the file was neither deleted, replaced, truncated nor made unreadable. What is appended otherwise is lost,
+    /// or hides the loss.
     fn is_intact(&self, disks: &Disks) -> bool {
         disks.with_file(self.number, |_, path| self.file.is_at(path)).unwrap_or(false)
             && self.file.quick(File::metadata).is_ok_and(|open| open.len() >= self.len)
