@@ -29,6 +29,7 @@ impl Entries<'_> {
     ) -> Result<Vec<Cid>, ClusterError> {
         let mut roots = Vec::new();
         let mut coverage = self.is_sharded().then(Coverage::default);
+        let mut early_root = None;
         while let Some(part) = parts.next().await {
             let part = part?;
             super::entries::check_path(&part.path)?;
@@ -36,7 +37,11 @@ impl Entries<'_> {
                 return Err(ClusterError::Body("expected CAR file is not of type file".into()));
             };
             self.check_roots(roots.len() + 1, ONE_ROOT)?;
-            roots.extend(self.car(&part.path, bytes, &mut coverage).await?);
+            roots.extend(self.car(&part.path, bytes, &mut coverage, &mut early_root).await?);
+        }
+        // A node protects the blocks that it gets until the last of them is pinned, and otherwise for minutes.
+        if roots.len() == 1 && !self.is_sharded() {
+            self.send(early_root).await?;
         }
         if let Some(dags) = &mut self.dags {
             for root in &roots {
@@ -48,11 +53,13 @@ impl Entries<'_> {
         Ok(roots)
     }
 
+    /// `early_root` gets a root that was sent, unless it was the last block.
     async fn car(
         &mut self,
         name: &str,
         mut file: BoxStream<'static, Result<Bytes, ClusterError>>,
         coverage: &mut Option<Coverage>,
+        early_root: &mut Option<dag::Block>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let wrong = |error: CarError| ClusterError::Body(error.to_string());
         // The roots in order, and for each root that is a file its size, if it is known.
@@ -60,6 +67,7 @@ impl Entries<'_> {
         let mut roots = Vec::new();
         let mut sizes = BTreeMap::new();
         let mut bytes = 0;
+        let mut last = None;
         while let Some(piece) = file.next().await {
             let mut blocks = Vec::new();
             reader
@@ -78,7 +86,9 @@ impl Entries<'_> {
             self.check_roots(roots.len(), ONE_ROOT)?;
             for block in blocks.iter().filter(|block| roots.contains(&block.cid)) {
                 sizes.insert(block.cid, file_size(block));
+                *early_root = Some(block.clone());
             }
+            last = blocks.last().map(|block| block.cid).or(last);
             if let Some(coverage) = coverage {
                 blocks.iter().try_for_each(|block| coverage.receive(block))?;
             }
@@ -86,6 +96,7 @@ impl Entries<'_> {
             self.send(blocks).await?;
         }
         reader.finish().map_err(wrong)?;
+        early_root.take_if(|root| Some(root.cid) == last);
         if roots.is_empty() {
             return Err(ClusterError::Body("empty car, no roots".into()));
         }
