@@ -131,7 +131,7 @@ impl Embedded {
     /// When the folder or the datastore cannot be used, or they do not belong together.
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
-        let shared = shared::Shared::new(&parts.settings.follow_denylist(), &parts.folder);
+        let shared = shared::Shared::new(&parts.settings, &parts.folder);
         let denied = Arc::new(Denylists::open(parts.denylists).map_err(failed)?.with(shared));
         let store = open_blocks(&config, &parts.folder, &parts.store, Accept::Own).map_err(failed)?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;

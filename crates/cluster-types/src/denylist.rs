@@ -1,7 +1,7 @@
 //! The denylist of a cluster. Each entry is a record among the settings, so that changes at two peers never replace each other.
 //!
 //! ```text
-//! setting/deny/rule/RULE    setting/deny/url/URL
+//! setting/deny/rule/RULE    setting/deny/url/URL    setting/deny/whole
 //! ```
 
 use crate::Edit;
@@ -37,6 +37,9 @@ pub struct DenylistReport {
 }
 
 impl Denylist {
+    /// The record that each change writes. Without it, the others can have been lost, also if there are some.
+    pub const WHOLE: &str = "setting/deny/whole";
+
     /// Reads its entries among these records.
     #[must_use]
     pub fn of(records: &Records) -> Self {
@@ -47,6 +50,12 @@ impl Denylist {
     /// Its rules and its URLs.
     pub fn entries(&self) -> impl Iterator<Item = &String> {
         self.rules.iter().chain(&self.subscriptions)
+    }
+
+    /// Its entries that another list lacks.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        Self { rules: &self.rules - &other.rules, subscriptions: &self.subscriptions - &other.subscriptions }
     }
 
     /// The edits that add these entries, or remove them.

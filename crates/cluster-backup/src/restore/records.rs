@@ -13,6 +13,7 @@ use cluster_types::StateEntry;
 use cluster_types::access::TokenInfo;
 use cluster_types::account::{Account, HAS_USERS, RecordEdits, Records, TOKENS, USERS};
 use cluster_types::backup::{BackupOptions, RestoreOrder};
+use cluster_types::denylist::Denylist;
 use std::collections::BTreeSet;
 
 /// The most records in one change of the consensus.
@@ -74,10 +75,11 @@ pub(super) async fn note_if_open(job: &Job, rpc: &Rpc, backup: &Stored) -> Resul
     Ok(())
 }
 
-/// Not those of the backups: this cluster has its own, or it could not restore.
+/// Not those of the backups: this cluster has its own, or it could not restore. Its denylist can have had later entries.
 fn missing_settings(saved: &Records, existing: &Records) -> RecordEdits {
     let is_wanted = |key: &str| key.strip_prefix(Settings::PREFIX).is_some_and(|path| path != SETTING);
-    let missing = saved.iter().filter(|(key, _)| is_wanted(key) && !existing.contains_key(*key));
+    let missing =
+        saved.iter().filter(|(key, _)| is_wanted(key) && *key != Denylist::WHOLE && !existing.contains_key(*key));
     missing.map(|(key, value)| (key.clone(), Some(value.clone()))).collect()
 }
 

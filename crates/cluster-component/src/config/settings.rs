@@ -17,8 +17,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 const ADVICE: &str = "`ipfs-cluster-ctl config ls` lists the settings of the cluster, and `ipfs-cluster-service config set` \
@@ -35,7 +34,8 @@ pub struct Settings {
     records: watch::Sender<Arc<Records>>,
     /// By their paths.
     keys: Arc<Mutex<BTreeMap<String, Key>>>,
-    obeys_denylist: Arc<AtomicBool>,
+    /// The copy of the denylist that the connector has found at its start. Not set if it obeys none.
+    saved_denylist: Arc<OnceLock<Denylist>>,
 }
 
 struct Key {
@@ -79,17 +79,25 @@ impl Settings {
         Live::new(self.records.clone(), Box::new(apply))
     }
 
-    /// The denylist of the cluster, for a connector that obeys it.
+    /// The denylist of the cluster, for a connector that obeys it. The entries of its `saved` copy count too, unless the records
+    /// are [whole](Denylist::WHOLE).
     #[must_use]
-    pub fn follow_denylist(&self) -> Live<Denylist> {
-        self.obeys_denylist.store(true, Ordering::Relaxed);
-        Live::new(self.records.clone(), Box::new(Denylist::of))
+    pub fn follow_denylist(&self, saved: Denylist) -> Live<Denylist> {
+        let saved = self.saved_denylist.get_or_init(|| saved).clone();
+        Live::new(self.records.clone(), Box::new(move |records| denylist_of(records, Some(&saved))))
+    }
+
+    /// The entries of the denylist that count only because of the saved copy.
+    #[must_use]
+    pub fn lost_denials(&self) -> Denylist {
+        let records = Arc::clone(&self.records.borrow());
+        denylist_of(&records, self.saved_denylist.get()).without(&Denylist::of(&records))
     }
 
     /// The denylist of the cluster, and its hash.
     #[must_use]
     pub fn denylist(&self) -> (Denylist, String) {
-        let list = Denylist::of(&self.records.borrow());
+        let list = denylist_of(&self.records.borrow(), self.saved_denylist.get());
         let hash = hex::encode(Sha256::digest(serde_json::json!(list).to_string()));
         (list, hash)
     }
@@ -144,7 +152,8 @@ impl Settings {
         };
         let denied = Denylist::of(&[(record.to_owned(), Vec::new())].into());
         // A URL can have a login or a token.
-        !denied.rules.is_empty()
+        record == Denylist::WHOLE
+            || !denied.rules.is_empty()
             || denied.subscriptions.iter().any(|url| !url.contains(['@', '?']))
             || self.keys.lock().values().any(is_its)
     }
@@ -153,8 +162,7 @@ impl Settings {
     #[must_use]
     pub fn used(&self) -> UsedValues {
         let used = self.list().into_iter().filter(|it| self.keys.lock()[&it.key].section.is_used);
-        let denylist =
-            self.obeys_denylist.load(Ordering::Relaxed).then(|| (Self::DENYLIST.to_owned(), self.denylist().1));
+        let denylist = self.saved_denylist.get().map(|_| (Self::DENYLIST.to_owned(), self.denylist().1));
         UsedValues { values: used.map(|it| (it.key, it.value.to_string())).chain(denylist).collect() }
     }
 
@@ -296,6 +304,15 @@ impl Section {
         }
         Ok(Some(record.into()))
     }
+}
+
+fn denylist_of(records: &Records, saved: Option<&Denylist>) -> Denylist {
+    let mut list = Denylist::of(records);
+    if let Some(saved) = saved.filter(|_| !records.contains_key(Denylist::WHOLE)) {
+        list.rules.extend(saved.rules.iter().cloned());
+        list.subscriptions.extend(saved.subscriptions.iter().cloned());
+    }
+    list
 }
 
 fn keys_of<C: ComponentConfig>(section: &Arc<Section>) -> impl Iterator<Item = (String, Key)> {

@@ -1,62 +1,58 @@
 //! Keeps the denylist of the cluster in a file too. A peer that has lost its datastore would otherwise serve what was taken down, until
 //! a member gives it the list again.
 
-use cluster_component::config::Live;
+use cluster_component::config::{Live, Settings};
 use cluster_component::file;
+use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::blocking;
 use cluster_types::denylist::Denylist;
-use parking_lot::Mutex;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+
+const RETRIED_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct Saved {
-    /// The list of the records, or that of the file while they have had none since the start.
+    /// The list that counts.
     pub(super) list: Live<Denylist>,
-    of_file: Arc<Mutex<Option<Denylist>>>,
+    settings: Settings,
     path: PathBuf,
 }
 
 impl Saved {
-    pub(super) fn open(recorded: &Live<Denylist>, path: PathBuf) -> Self {
-        let of_file = Arc::new(Mutex::new(read(&path).filter(has_entries)));
-        let fallback = Arc::clone(&of_file);
-        let list = recorded.map(move |recorded| {
-            let mut fallback = fallback.lock();
-            fallback.take_if(|_| has_entries(recorded));
-            fallback.as_ref().unwrap_or(recorded).clone()
-        });
-        Self { list, of_file, path }
+    pub(super) fn open(settings: &Settings, path: PathBuf) -> Self {
+        Self { list: settings.follow_denylist(read(&path)), settings: settings.clone(), path }
     }
 
     pub(super) fn warning(&self) -> Option<String> {
-        let entries = self.list.get().entries().count();
-        self.of_file.lock().is_some().then(|| {
+        let entries = self.settings.lost_denials().entries().count();
+        (entries > 0).then(|| {
             format!(
-                "the datastore has lost the denylist of the cluster, so the {entries} entries in {} count: add them again, or delete \
-                 that file and restart the peer",
+                "the datastore has lost the denylist of the cluster, so {entries} entries count only because of {}: add one of \
+                 them again, which records them all (see `ipfs-cluster-ctl deny ls`)",
                 self.path.display()
             )
         })
     }
 
     /// Writes each change, for as long as it is polled.
-    pub(super) async fn keep_saving(&self) {
-        let mut seen = Arc::new(blocking(|| read(&self.path)).unwrap_or_default());
+    pub(super) async fn keep_saving(&self, clock: &dyn Clock) {
+        let mut saved = Arc::new(blocking(|| read(&self.path)));
         loop {
-            self.list.differs_from(&seen).await;
-            seen = self.list.get();
-            let text = serde_json::to_vec_pretty(&*seen).expect("a list has only texts");
-            if let Err(error) = blocking(|| file::replace(&self.path, &text, file::PRIVATE)) {
-                tracing::warn!(%error, file = %self.path.display(), "cannot save a copy of the denylist of the cluster");
+            self.list.differs_from(&saved).await;
+            let list = self.list.get();
+            let text = serde_json::to_vec_pretty(&*list).expect("a list has only texts");
+            match blocking(|| file::replace(&self.path, &text, file::PRIVATE)) {
+                Ok(()) => saved = list,
+                Err(error) => {
+                    tracing::warn!(%error, file = %self.path.display(), "cannot save a copy of the denylist: will retry");
+                    sleep(clock, RETRIED_AFTER).await;
+                }
             }
         }
     }
 }
 
-fn read(path: &std::path::Path) -> Option<Denylist> {
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
-}
-
-fn has_entries(list: &Denylist) -> bool {
-    list.entries().next().is_some()
+fn read(path: &Path) -> Denylist {
+    std::fs::read(path).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }

@@ -5,7 +5,7 @@ use super::rules::{Rules, Verdict};
 use super::saved::Saved;
 use crate::node::Node;
 use bytes::Bytes;
-use cluster_component::config::Live;
+use cluster_component::config::{Live, Settings};
 use cluster_component::errors::ConnectorError;
 use cluster_component::file;
 use cluster_component::ports::{in_time, sleep};
@@ -95,8 +95,8 @@ fn likely_mistake(rule: &str) -> Option<&'static str> {
 }
 
 impl Shared {
-    pub(crate) fn new(recorded: &Live<Denylist>, node_folder: &Path) -> Self {
-        let saved = Saved::open(recorded, node_folder.join("denylist.json"));
+    pub(crate) fn new(settings: &Settings, node_folder: &Path) -> Self {
+        let saved = Saved::open(settings, node_folder.join("denylist.json"));
         let rules = saved.list.map(|list| {
             // The entries have no order, so exceptions win.
             let mut lines = Vec::from_iter(list.rules.iter().map(String::as_str));
@@ -183,7 +183,8 @@ impl Node {
         let mut urls = shared.urls.get();
         blocking(|| shared.load(&urls));
         let saving = Arc::clone(&shared);
-        tasks.spawn_until_stopped("ipfs saved denylist", async move { saving.saved.keep_saving().await });
+        let clock = Arc::clone(&self.clock);
+        tasks.spawn_until_stopped("ipfs saved denylist", async move { saving.saved.keep_saving(&*clock).await });
         let node = Arc::clone(self);
         tasks.spawn_until_stopped("ipfs subscriptions", async move {
             loop {

@@ -3,6 +3,7 @@
 use super::MainCluster;
 use cluster_component::config::Settings;
 use cluster_component::errors::ClusterError;
+use cluster_types::Edit;
 use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::settings::MemberValue;
 use std::collections::BTreeSet;
@@ -22,14 +23,18 @@ impl MainCluster {
         if adds {
             check_size(entries, &list)?;
             self.parts.connector.check_denylist(entries).map_err(|error| ClusterError::Invalid(error.to_string()))?;
-        } else if let Some(unknown) =
-            entries.rules.difference(&list.rules).chain(entries.subscriptions.difference(&list.subscriptions)).next()
-        {
+        } else if let Some(unknown) = entries.without(&list).entries().next() {
             return Err(ClusterError::Invalid(format!(
                 "the denylist has no entry {unknown:?}: see `ipfs-cluster-ctl deny ls`, and use --subscribe for a URL"
             )));
         }
-        self.pin_log.log_asked_records(entries.edits(adds)).await?;
+        // They stop counting once the records are whole, so they go first.
+        let lost = self.parts.settings.lost_denials().without(entries);
+        if lost != Denylist::default() {
+            self.pin_log.log_asked_records(lost.edits(true)).await?;
+        }
+        let whole = Edit::Record(Denylist::WHOLE.into(), Some(vec![1]));
+        self.pin_log.log_asked_records([entries.edits(adds), vec![whole]].concat()).await?;
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 

@@ -24,6 +24,11 @@ pub(super) async fn run(Context { client, encoding, .. }: &Context, command: Den
     if matches!(command, Deny::Ls) || *encoding == Encoding::Json {
         report.show(*encoding);
     }
+    if matches!(&command, Deny::Add(entries) if !entries.subscribe.is_empty()) {
+        eprintln!(
+            "note: a list counts once a peer has downloaded it: `ipfs-cluster-ctl health` reports those that have not"
+        );
+    }
     eprint!("{}", settings::warnings(&report.unapplied));
     Ok(())
 }

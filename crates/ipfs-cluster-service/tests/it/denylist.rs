@@ -70,7 +70,7 @@ fn proc_the_first_request_at_a_gateway_obeys_a_rule_that_its_peer_has_missed() {
 }
 
 #[test]
-fn proc_a_rule_outlives_the_loss_of_the_datastore_until_the_list_changes() {
+fn proc_a_rule_outlives_the_loss_of_the_datastore_and_is_recorded_with_the_next_change() {
     let (places, mut peers) = cluster(&[&service], |_| {});
     let cid = add_at(&peers[0], &places, b"content");
     deny(&peers[0], &["add", &cid]);
@@ -87,7 +87,10 @@ fn proc_a_rule_outlives_the_loss_of_the_datastore_until_the_list_changes() {
 
     assert_eq!(served(&again), "410");
     until(&again, &["health"], |health| health.contains("has lost the denylist"));
-    ["add", "rm"].into_iter().for_each(|change| deny(&again, &[change, &cid]));
+    deny(&again, &["add", "/ipns/example.org"]);
+    assert_eq!(served(&again), "410");
+    until(&again, &["health"], |health| !health.contains("has lost the denylist"));
+    deny(&again, &["rm", &cid, "/ipns/example.org"]);
     assert_eq!(served(&again), "200");
 }
 
@@ -102,7 +105,8 @@ fn keeps_its_rules_after(answer: &str) {
     let cid = add_at(&peers[0], &places, b"content");
     let text = Arc::new(Mutex::new(cid.clone()));
     let url = serve(Arc::clone(&text));
-    deny(&peers[0], &["add", "--subscribe", &url]);
+    let added = peers[0].ctl(&["deny", "add", "--subscribe", &url]);
+    assert!(added.code == 0 && added.stderr.contains("once a peer has downloaded it"), "{added:?}");
     until(&peers[0], &["health"], |health| health.starts_with("ok"));
     assert_eq!(status(&peers[1], &cid), "410");
 
@@ -233,6 +237,27 @@ fn proc_a_purge_deletes_the_bytes_everywhere_and_keeps_those_of_other_pins_and_o
     assert!(peers.iter().all(|peer| !peer.ctl(&["pin", "trash"]).stdout.contains(&cid)));
     assert_eq!(peers[0].ctl(&["pin", "restore", &trashed]).code, 0);
     assert!([trashed, sharing].map(|cid| get(&peers[0], &format!("/ipfs/{cid}"))) == [&other, &content[..265_000]]);
+}
+
+#[test]
+fn proc_a_purge_deletes_a_car_file_right_after_its_upload() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let content = tree::bytes(1, 600_000);
+    let mut blocks = Vec::new();
+    let mut builder = dag::file::FileBuilder::new(dag::file::Options::default());
+    builder.push(&content, &mut |block| blocks.push(block));
+    let root = builder.finish(&mut |block| blocks.push(block)).cid;
+    let sections = blocks.iter().rev().map(|block| dag::car::section(&block.cid, &block.data));
+    let path = places[0].path().join("file.car");
+    std::fs::write(&path, Vec::from_iter([dag::car::header(&root)].into_iter().chain(sections)).concat())
+        .expect("written");
+    assert_eq!(peers[0].ctl(&["add", "--wait", "--format", "car", path.to_str().expect("a path")]).code, 0);
+    until(&peers[0], &["status", &root.to_string()], |status| status.matches("PINNED").count() == 2);
+
+    let run = peers[0].ctl(&["deny", "purge", &root.to_string()]);
+
+    assert_eq!(run.code, 0, "{run:?}");
+    assert!(places.iter().all(|place| !has_bytes(place, &content[..100])));
 }
 
 #[test]
