@@ -72,7 +72,8 @@ async fn receive(
         }
     }
     progress.done();
-    let last = latest.pop_front();
+    // After a failure, the last entry is no root, or is not pinned.
+    let last = latest.pop_front().filter(|_| failed.is_none());
     if args.no_stream {
         if args.quieter {
             kept.extend(last.clone());
