@@ -225,8 +225,11 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
 
 /// The names of the crdt members that miss a removal. With raft, a removed peer cannot change anything. `None`: it is not known.
 async fn unreached(client: &Client, removed: &PeerId) -> Option<Vec<String>> {
-    if client.state_info().await.ok()?.history.is_none() {
-        return Some(Vec::new());
+    match client.state_info().await {
+        Ok(state) if state.history.is_some() => {}
+        // The reference has no such route, and ends no trust.
+        Ok(_) | Err(ClientError::Api { code: 404 | 405, .. }) => return Some(Vec::new()),
+        Err(_) => return None,
     }
     let mut members = client.cluster_health().await.ok()?.peers;
     // One that has just gone down still counts as present, by its last ping.
@@ -240,7 +243,13 @@ async fn unreached(client: &Client, removed: &PeerId) -> Option<Vec<String>> {
 }
 
 fn warn_of_unreached(titles: Option<Vec<String>>, name: &str) {
-    for title in titles.iter().flatten() {
+    let Some(titles) = titles else {
+        return eprintln!(
+            "warning: it is not known whether all members have the removal: with crdt, one that is down accepts the changes of \
+             {name} until it reaches another (see `ipfs-cluster-ctl health`)"
+        );
+    };
+    for title in &titles {
         eprintln!(
             "warning: peer {} does not answer, and accepts the changes of {name} until it reaches another member",
             terminal::harmless(title)

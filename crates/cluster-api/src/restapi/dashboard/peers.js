@@ -65,7 +65,8 @@ async function remove(peer) {
   const counted = only_copies > 0 ? [`It has the only copy of ${count(only_copies, "pin")}: that content will be lost.`] : [];
   const loss = [...counted, ...waiting.map((/** @type {{reason: string}} */ doubt) => `Warning: ${doubt.reason}.`)].join(" ") || "All of its pins have other peers.";
   const text = answers ? "Its content moves to other peers first. Then it leaves the cluster and stops." : `It does not answer, and is removed at once. ${loss}`;
-  const { rows } = await list("peers");
+  // If the question fails, no member is known to answer.
+  const { rows } = await list("peers").catch(() => ({ rows: [] }));
   const isSilent = (/** @type {Member} */ other) => other.peer !== peer.peer && !rows.some((/** @type {PeerInfo} */ info) => info.id === other.peer && !info.error);
   const silent = (cluster.health?.peers ?? []).filter(isSilent).map((other) => ` ${peerName(other)} does not answer: with crdt, it accepts the changes of the removed peer until it reaches another member.`);
   if (await confirmed(`Remove ${peerName(peer)}?`, text + silent.join(""), "Remove")) await change("DELETE", `peers/${peer.peer}`);
