@@ -1,7 +1,7 @@
 // The settings of the cluster, and the peers that differ.
-import { get, request } from "./api.js";
+import { cluster, get, request } from "./api.js";
 import { ask } from "./dialogs.js";
-import { badge, button, card, field, h, peerName, show, table, throttled } from "./dom.js";
+import { badge, button, card, count, field, h, peerName, show, table, throttled } from "./dom.js";
 
 /** @param {unknown} value */
 const bare = (value) => (typeof value === "string" ? value : JSON.stringify(value));
@@ -16,10 +16,17 @@ export function settings({ signal }) {
     /** @type {SettingsReport} */
     const report = await get("config", { signal });
     const rows = report.settings.map((setting) => cells(setting, report.settings.filter(({ group }) => group === setting.group), refresh));
-    show(root, report.unanswered.map((member) => h("p.bad", `${peerName(member)}: ${member.value}`)), table(["Key", "Value", "Origin", ""], rows));
+    show(root, tooFewPeers(report.settings), report.unanswered.map((member) => h("p.bad", `${peerName(member)}: ${member.value}`)), table(["Key", "Value", "Origin", ""], rows));
   });
   refresh();
   return [h("h1", "Settings"), card(null, root, h("small", "A setting applies at all peers without a restart, and wins over their service.json."))];
+}
+
+/** @param {Setting[]} settings */
+function tooFewPeers(settings) {
+  const minimum = Number(settings.find(({ key }) => key === "cluster.replication_factor_min")?.value);
+  const present = cluster.health?.peers.filter(({ state }) => state === "present").length ?? Infinity;
+  return minimum > present && h("p.bad", `New pins need ${minimum} copies, so they fail while the cluster has only ${count(present, "peer")}.`);
 }
 
 /** @param {Setting} setting @param {Setting[]} group @param {() => unknown} refresh */
