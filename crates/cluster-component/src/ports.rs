@@ -149,6 +149,9 @@ pub trait Network: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Keeps an address that ends with the ID of its peer, and dials it like those of earlier runs.
+    fn remember(&self, _address: &Multiaddr) {}
+
     /// How many times other peers have subscribed to this one's [messages](PubSub::publish). An increase means that
     /// there is a new peer.
     fn arrivals(&self) -> u64;

@@ -232,6 +232,11 @@ pub trait Reports: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Their addresses, each with the ID at its end.
+    fn met_addresses(&self) -> Vec<Multiaddr> {
+        Vec::new()
+    }
+
     /// The state of the whole cluster.
     async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
         Ok(self.diagnosis().await?.health)

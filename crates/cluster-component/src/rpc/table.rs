@@ -258,6 +258,8 @@ rpc_table! {
         Open unary AwaitedMembers (()) -> Vec<PeerId> = |c, ()| async move { Ok::<_, ClusterError>(c.reports.awaited_members()) };
         /// Returns the members that the peer has met, for one that starts.
         Trusted unary MetMembers (()) -> Vec<(PeerId, String)> = |c, ()| async move { Ok::<_, ClusterError>(c.reports.met_members()) };
+        /// Returns their addresses, each with the ID at its end.
+        Trusted unary MetAddresses (()) -> Vec<Multiaddr> = |c, ()| value(c.reports.met_addresses());
         /// Information about every member.
         Trusted stream Peers (()) -> PeerInfo = |c, ()| Arc::clone(&c.members).peers();
         /// Adds a peer to the cluster.

@@ -110,6 +110,7 @@ fn method_policies_match_the_reference() {
         "Cluster.OwnProblems",
         "Cluster.HandOverBlock",
         "Cluster.MetMembers",
+        "Cluster.MetAddresses",
         "Cluster.TakeChanges",
         "Cluster.PurgeParts",
         "Cluster.PurgedParts",

@@ -14,7 +14,7 @@ mod routing;
 mod silent;
 mod strangers;
 
-use crate::addresses::{SharedBook, split};
+use crate::addresses::{Lasting, SharedBook, split};
 use crate::duplicates::Duplicates;
 use crate::options::{Options, Protocols, RPC_PROTOCOL};
 use crate::pubsub::Topics;
@@ -259,6 +259,12 @@ impl Network for Host {
 
     fn remembered(&self) -> Vec<PeerId> {
         lock(&self.shared.book).worth_remembering(Instant::now()).into_iter().map(|(peer, _)| peer).collect()
+    }
+
+    fn remember(&self, address: &Multiaddr) {
+        if let (address, Some(peer)) = split(address) {
+            lock(&self.shared.book).add(peer, address, Lasting::Seen, Instant::now());
+        }
     }
 
     fn arrivals(&self) -> u64 {

@@ -302,6 +302,9 @@ impl Copies for MainCluster {
 
     async fn rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
         self.pin_log.refuse_if_follower()?;
+        if order == RebalanceOrder::Stop {
+            self.cancel_rebalances_of_others().await?;
+        }
         let (pinned, tasks) = (Arc::clone(&self).list_status(TrackerStatus::PINNED), self.tasks.get());
         Arc::clone(&self.planner).rebalance(order, pinned, tasks.ok_or(ClusterError::Shutdown)?).await
     }
@@ -387,6 +390,10 @@ impl Reports for MainCluster {
 
     fn met_members(&self) -> Vec<(PeerId, String)> {
         self.roster.met()
+    }
+
+    fn met_addresses(&self) -> Vec<Multiaddr> {
+        self.roster.met().iter().flat_map(|(peer, _)| self.known_addresses(peer)).collect()
     }
 
     fn awaited_members(&self) -> Vec<PeerId> {

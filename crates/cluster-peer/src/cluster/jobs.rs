@@ -140,6 +140,17 @@ impl Jobs for MainCluster {
 }
 
 impl MainCluster {
+    /// Behind a balancer, a client cannot choose the peer that does the work.
+    pub(super) async fn cancel_rebalances_of_others(&self) -> Result<(), ClusterError> {
+        let is_meant = |job: &Job| {
+            job.kind == JobKind::Rebalance && job.state == JobState::Running && job.peer != Some(self.parts.rpc.me())
+        };
+        for job in self.jobs().await?.jobs.into_iter().filter(is_meant) {
+            self.cancel_job(job.id).await?;
+        }
+        Ok(())
+    }
+
     fn scope(&self) -> Result<&TaskScope, ClusterError> {
         self.tasks.get().ok_or(ClusterError::NotReady("the peer is starting"))
     }

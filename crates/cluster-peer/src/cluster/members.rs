@@ -66,7 +66,7 @@ impl MainCluster {
     }
 
     /// The addresses of a peer: only those with a domain name if there are any, otherwise all that are known.
-    fn known_addresses(&self, peer: &PeerId) -> Vec<Multiaddr> {
+    pub(super) fn known_addresses(&self, peer: &PeerId) -> Vec<Multiaddr> {
         let known = self.parts.network.addresses_of(peer);
         let named: Vec<Multiaddr> = known.iter().filter(|address| is_name(address)).cloned().collect();
         let mut told = if named.is_empty() { known } else { named };

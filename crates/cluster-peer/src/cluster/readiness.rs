@@ -171,6 +171,19 @@ impl MainCluster {
             self.load_settings().ok().map(|()| met)
         };
         self.roster.adopt(in_time(&*self.parts.clock, ANSWER_MAX, asking).await.flatten().unwrap_or_default());
+        // A member that is down can outlast all peers whose addresses it has.
+        let network = &self.parts.network;
+        let mut absent = self.roster.met();
+        absent.retain(|(member, _)| !network.connected().contains(member) && !network.remembered().contains(member));
+        if absent.is_empty() {
+            return;
+        }
+        let asking = self.parts.rpc.call::<ClusterRpc::MetAddresses>(Target::Peer(peer), ());
+        let addresses = in_time(&*self.parts.clock, ANSWER_MAX, asking).await.and_then(Result::ok).unwrap_or_default();
+        let is_of = |address: &Multiaddr, member: &PeerId| address.iter().last() == Some(Protocol::P2p(*member));
+        for (member, _) in absent {
+            addresses.iter().filter(|address| is_of(address, &member)).for_each(|address| network.remember(address));
+        }
     }
 
     /// Asks the members until this peer has the pinset.

@@ -18,6 +18,7 @@ use cluster_types::{Cid, GlobalPinInfo, PeerId};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The maximum number of pins that one run moves. They are kept in memory, about 500 bytes each. The next run
@@ -127,7 +128,9 @@ impl Planner {
 
     async fn move_copies(self: Arc<Self>, planned: Vec<Planned>, job: RunningJob) {
         let this = Arc::clone(&self);
-        let work = move |planned: Planned| Arc::clone(&this).move_and_report(planned);
+        let begun = Arc::new(AtomicU64::new(0));
+        let counted = Arc::clone(&begun);
+        let work = move |planned: Planned| Arc::clone(&this).move_and_report(planned, Arc::clone(&counted));
         let moves = futures::stream::iter(planned).map(work).buffer_unordered(MOVES_AT_ONCE);
         let count = |job: &mut Job, (planned, is_moved): &(Planned, Option<bool>)| match is_moved {
             Some(true) => {
@@ -140,20 +143,23 @@ impl Planner {
         job.watch(moves.map(Ok::<_, ClusterError>).boxed(), count).count().await;
         let mut report = self.rebalance.lock();
         report.running = false;
+        // The moves that a cancellation has interrupted go on: their pins have the new holders.
+        report.pins_late = begun.load(Ordering::Relaxed).saturating_sub(report.pins_done);
         let Rebalance { pins_done, bytes_done, pins_late, .. } = *report;
         tracing::info!(pins = pins_done, bytes = bytes_done, late = pins_late, "copies were moved");
     }
 
     /// Also returns whether the copy has moved. `None`: the rebalance was stopped before.
-    async fn move_and_report(self: Arc<Self>, planned: Planned) -> (Planned, Option<bool>) {
+    async fn move_and_report(self: Arc<Self>, planned: Planned, begun: Arc<AtomicU64>) -> (Planned, Option<bool>) {
         if !self.rebalance.lock().running {
             return (planned, None);
         }
+        let (copies, bytes) = planned.amount();
+        begun.fetch_add(copies, Ordering::Relaxed);
         let is_moved = self.move_copy(&planned).await.unwrap_or_else(|error| {
             tracing::warn!(cid = %planned.cid, %error, "a copy could not be moved");
             false
         });
-        let (copies, bytes) = planned.amount();
         let mut report = self.rebalance.lock();
         if is_moved {
             report.pins_done += copies;

@@ -123,6 +123,26 @@ fn proc_a_removal_names_the_member_that_has_missed_it() {
     assert!(removed.code == 0 && matches!(warnings[..], [line] if line.contains("peer4")), "{removed:?}");
 }
 
+#[test]
+fn proc_a_member_is_found_again_that_was_down_while_the_others_were_replaced() {
+    let places = places(2, hasty);
+    let mut peers: Vec<Peer> = places.iter().map(Place::start).collect();
+    can_choose(&peers[0], 2);
+    peers[1].stop();
+    until(&peers[0], &["health"], |health| health.contains("is missing"));
+    let successor = Place::new(&[], "127.0.0.3");
+    successor.configure(&[places[0].address.clone()], hasty);
+    let mut new = successor.start();
+    until(&new, &["health"], |health| health.contains("peer2"));
+    peers[0].kill();
+    new.stop();
+
+    let _returned = peers[1].again();
+    let new = new.again();
+
+    until(&new, &["health"], |health| health.contains("peer2 | present"));
+}
+
 /// The keys of the reference are valid, and make nobody wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn proc_pins_with_batching_are_visible_and_durable_at_once() {

@@ -446,6 +446,21 @@ fn copies_that_a_client_put_at_one_site_are_reported_and_moved_only_by_a_rebalan
 }
 
 #[test]
+fn a_rebalance_is_stopped_at_any_member_and_counts_the_moves_that_it_has_begun() {
+    let cluster = two_sites();
+    (0..8).for_each(|item| cluster.pin_with(item, &[0, 1], PinOptions::default()));
+    cluster.run(200);
+    cluster.ask(0, |c| c.rebalance(RebalanceOrder::Start)).expect("started");
+    cluster.run(1);
+
+    cluster.ask(1, |c| c.rebalance(RebalanceOrder::Stop)).expect("stopped");
+    cluster.run(60);
+
+    let report = cluster.ask(0, |c| c.rebalance(RebalanceOrder::Report)).expect("a report");
+    assert_eq!((report.running, report.pins_done + report.pins_late, spread(&cluster)), (false, 4, 4));
+}
+
+#[test]
 fn two_peers_with_one_daemon_are_reported_and_get_one_copy() {
     let cluster = Cluster::of(3, &repinning(2));
     cluster.pin_with(1, &[0, 1], PinOptions::default());
