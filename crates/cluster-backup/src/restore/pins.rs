@@ -83,7 +83,10 @@ impl Restorer<'_> {
             }
         };
         let outcome = match outcome.await {
-            Ok(Outcome::Lacking(_)) if content == Content::Awaited => Ok(Outcome::Restored),
+            Ok(Outcome::Lacking(_)) if content == Content::Awaited => {
+                self.job.note(format!("the holders of {} have got the versions that it replaces", pin.cid)).await;
+                Ok(Outcome::Unchanged)
+            }
             outcome => outcome,
         };
         self.report(pin, outcome).await
