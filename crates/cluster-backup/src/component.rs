@@ -284,7 +284,7 @@ impl BackupComponent {
         match task {
             Task::Ordered(BackupOrder::List, _) => {
                 let survey = history.survey(&job.bucket).await?;
-                let damaged = history.read().await?.damaged_at(survey.places());
+                let damaged = survey.damaged(&history.read().await?);
                 for backup in survey.backups {
                     let mut summary = backup.summary();
                     if damaged.contains(&backup.id) {

@@ -74,6 +74,14 @@ pub(crate) async fn run(
     job.accept();
     let sequence = history.begin(&id, &survey, takes_over).await?;
     manifest::begin(&job.bucket, &id, sequence, history.me).await?;
+    if let Some((id, _)) = survey.vanished.last() {
+        let outcome = if takes_over { "their loss is accepted" } else { "see `ipfs-cluster-ctl health`" };
+        job.note(format!(
+            "backups have vanished from the location: {}, such as {id} ({outcome})",
+            survey.vanished.len()
+        ))
+        .await;
+    }
     let suspects = retire_suspects(job, history).await?;
     let is_ahead = |backup: &&Stored| backup.summary().started_at.saturating_since(job.started_at) > CLOCKS_DIFFER;
     if let Some(ahead) = survey.backups.last().filter(is_ahead) {
@@ -148,7 +156,7 @@ pub(crate) async fn run(
     let backup = manifest::finish(&job.bucket, &id, manifest).await?;
     history.change_suspects(|packs| packs.retain(|pack| !suspects.contains(pack))).await?;
     history.set_failure(Kind::Nodes, failure_of_nodes).await?;
-    history.finish(&backup, sequence).await?;
+    history.finish(&backup, &survey).await?;
     job.report(BackupReport::Backup(backup.clone())).await;
     Ok(backup)
 }

@@ -16,7 +16,10 @@
 //! All values are JSON. PLACE is a hash of how a peer reaches a location. Places with a record of the same latest backup stand for
 //! the same location, and each backup carries their records over to its own. From then on, those count for the location. The
 //! older ones stay at their place, because it can be a copy that still has the backups. So a job changes another place only
-//! while a backup of that one is running in its location.
+//! while a backup of that one is running in its location. A location and its copies are one *series*: only a backup of the same
+//! series can outdate a record.
+//!
+//! The result of a check is never carried over. What it has found counts at other places too, until these have made a later one.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -70,6 +73,9 @@ pub(crate) struct Remembered(Records);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Made {
     sequence: u64,
+    /// The number of the first backup that the cluster has made in its location, or in the original of that.
+    #[serde(default)]
+    series: u64,
     /// `None` while it is unfinished.
     pub(crate) pins_incomplete: Option<u64>,
     /// It can also be incomplete because it lacks the keys or the files of a member.
@@ -102,6 +108,8 @@ pub(crate) struct Checked {
     pub(crate) after: String,
     /// When the last round ended.
     pub(crate) completed_at: Option<Timestamp>,
+    /// It is above those of all checks that had ended when this one began, at any place.
+    pub(crate) number: u64,
 }
 
 /// The kinds of jobs whose failure is remembered.
@@ -122,6 +130,7 @@ pub(crate) struct Survey {
     pub(crate) vanished: Vec<(String, u64)>,
     pub(crate) is_ours: bool,
     next_sequence: u64,
+    series: u64,
     /// The places under which the records know this location, that of this peer first.
     places: Vec<String>,
     latest: Latest,
@@ -131,6 +140,7 @@ pub(crate) struct Survey {
 #[derive(Default)]
 struct Latest {
     sequence: u64,
+    series: Option<u64>,
     /// Those that have a record of it. If that of this peer has one, it has carried over the others, and is the only one.
     places: Vec<String>,
 }
@@ -138,14 +148,14 @@ struct Latest {
 impl Latest {
     /// Whether a record is about the location as it is now.
     fn counts(&self, place: &String, made: &Made) -> bool {
-        made.sequence >= self.sequence || self.places.contains(place)
+        made.sequence >= self.sequence || self.places.contains(place) || Some(made.series) != self.series
     }
 }
 
 impl Made {
-    fn finished(backup: &Backup, sequence: u64) -> Self {
+    fn finished(backup: &Backup, sequence: u64, series: u64) -> Self {
         let is_incomplete = backup.state == BackupState::Incomplete;
-        Self { sequence, pins_incomplete: Some(backup.pins_incomplete), is_incomplete, is_found: false }
+        Self { sequence, series, pins_incomplete: Some(backup.pins_incomplete), is_incomplete, is_found: false }
     }
 }
 
@@ -199,14 +209,16 @@ impl Remembered {
         self.get(&key_at(place, "vanished")).unwrap_or_default()
     }
 
-    /// The backups that the last check at any of these places has found damaged.
-    pub(crate) fn damaged_at(&self, places: &[String]) -> Vec<String> {
-        places.iter().filter_map(|place| self.checked(place)).flat_map(|checked| checked.damaged).collect()
+    /// The last check of each place.
+    pub(crate) fn checks(&self) -> impl Iterator<Item = Checked> {
+        self.below(AT).filter(|(key, _)| key.ends_with("/checked")).map(|(_, checked)| checked)
     }
 
-    /// The same for all places. One at which the cluster has only checked can be any location.
-    pub(crate) fn all_damaged(&self) -> Vec<String> {
-        self.below::<Checked>(AT).filter(|(key, _)| key.ends_with("/checked")).flat_map(|(_, it)| it.damaged).collect()
+    /// The backups that the last check at a place has found damaged, and those of its location that a later one has, at any place.
+    pub(crate) fn damaged_at(&self, place: &str, is_there: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let own = self.checked(place).unwrap_or_default();
+        let later = self.checks().filter(|other| other.number >= own.number).flat_map(|other| other.damaged);
+        later.filter(|id| is_there(id)).chain(own.damaged).collect()
     }
 
     pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
@@ -241,21 +253,21 @@ impl Remembered {
     }
 
     fn has_made(&self, id: &str) -> bool {
-        self.keys_of(id).filter_map(|key| self.get::<Made>(key)).any(|made| !made.is_found)
+        self.records_of(id).any(|made| !made.is_found)
     }
 
     /// The latest finished one of these backups.
     fn latest_among<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Option<Latest> {
-        let finished = |id| {
-            Some((
-                self.keys_of(id)
-                    .filter_map(|key| self.get::<Made>(key))
-                    .find(|made| made.pins_incomplete.is_some())?
-                    .sequence,
-                id,
-            ))
-        };
-        ids.filter_map(finished).max().map(|(sequence, id)| Latest { sequence, places: self.places_of(id) })
+        let finished = |id| Some((self.records_of(id).find(|made| made.pins_incomplete.is_some())?.sequence, id));
+        ids.filter_map(finished).max().map(|(sequence, id)| self.as_latest(id, sequence))
+    }
+
+    fn as_latest(&self, id: &str, sequence: u64) -> Latest {
+        Latest { sequence, series: self.records_of(id).map(|made| made.series).next(), places: self.places_of(id) }
+    }
+
+    fn records_of(&self, id: &str) -> impl Iterator<Item = Made> {
+        self.keys_of(id).filter_map(|key| self.get(key))
     }
 
     fn places_of(&self, id: &str) -> Vec<String> {
@@ -303,7 +315,7 @@ impl<M: Memory> History<M> {
         let is_known = |id: &str| after.keys_of(id).next().is_some();
         let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
         let latest = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id));
-        let latest = latest.map(|it| Latest { sequence: it.sequence(), places: after.places_of(&it.id) });
+        let latest = latest.map(|it| after.as_latest(&it.id, it.sequence()));
         let mut latest = match latest {
             // A move can bring the packs first, and the folder of the backups can be lost before it.
             None if after.last_finished(&self.place).is_none() => {
@@ -332,7 +344,8 @@ impl<M: Memory> History<M> {
         };
         let is_owned = |id: &str| after.has_made(id) || after.places_of(id).iter().any(|place| self.is_own(place));
         let is_ours = match backups.last() {
-            Some(latest) if latest.sequence() > 0 => is_owned(&latest.id),
+            // A takeover that has written nothing has only found it.
+            Some(latest) if latest.sequence() > 0 => after.has_made(&latest.id),
             _ => {
                 backups.iter().all(|backup| backup.manifest.is_none())
                     || backups.iter().any(|backup| is_inherited(backup) || is_owned(&backup.id))
@@ -341,14 +354,16 @@ impl<M: Memory> History<M> {
         // Of all places, because the backups of another one can be copied here later.
         let remembered = after.below::<Made>(MADE).map(|(_, made)| made.sequence).max();
         let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
-        Ok(Survey { backups, vanished, is_ours, next_sequence, places, latest })
+        let series = latest.series.or_else(|| after.made(&self.place).pop().map(|(_, made)| made.series));
+        let series = series.unwrap_or(next_sequence);
+        Ok(Survey { backups, vanished, is_ours, next_sequence, series, places, latest })
     }
 
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
     /// first one at a place, so that their loss is noticed too.
     pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
-        let made =
-            Made { sequence: survey.next_sequence, pins_incomplete: None, is_incomplete: false, is_found: false };
+        let Survey { next_sequence: sequence, series, .. } = *survey;
+        let made = Made { sequence, series, pins_incomplete: None, is_incomplete: false, is_found: false };
         if takes_over {
             // Only here: another place can be a copy of this one, which has them.
             let lost = survey.vanished.iter().map(|(id, _)| (self.key_of(id), None));
@@ -369,33 +384,31 @@ impl<M: Memory> History<M> {
         }
         if takes_over || remembered.last_finished(&self.place).is_none() {
             for backup in survey.backups.iter().rev().take(MADE_MAX) {
-                let found = backup.intact_manifest().map(|it| Made::finished(&backup.summary(), it.sequence));
+                let found = backup.intact_manifest().map(|it| Made::finished(&backup.summary(), it.sequence, series));
                 let is_found = !remembered.has_made(&backup.id);
                 edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(Made { is_found, ..made }))));
             }
         }
         edits.extend([self.vanished(if takes_over { &[] } else { &survey.vanished })]);
-        let checked = survey.places.iter().filter_map(|place| remembered.checked(place)).reduce(|own, other| {
-            let damaged = BTreeSet::from_iter(own.damaged.into_iter().chain(other.damaged));
-            Checked { damaged: Vec::from_iter(damaged), ..own }
-        });
+        let checked = remembered.checked(&self.place);
         let is_lost = |id: &String| takes_over && survey.vanished.iter().any(|(lost, _)| lost == id);
         let checked =
             checked.map(|it| Checked { damaged: it.damaged.into_iter().filter(|id| !is_lost(id)).collect(), ..it });
         edits.extend([edit(key_at(&self.place, "checked"), checked)]);
         // Nothing else would ever end the problems of a place without backups.
         for place in survey.places[1..].iter().filter(|place| remembered.last_finished(place).is_none()) {
-            let names = ["checked", "suspect", "vanished"].into_iter().chain(Kind::ALL.map(Kind::name));
+            let names = ["suspect", "vanished"].into_iter().chain(Kind::ALL.map(Kind::name));
             edits.extend(names.map(|name| (key_at(place, name), None)));
         }
         let suspects = survey.places.iter().flat_map(|place| remembered.suspects(place));
         edits.extend([self.suspects(suspects.collect())]);
-        self.change(Vec::from_iter(edits)).await.map(|()| survey.next_sequence)
+        self.change(Vec::from_iter(edits)).await.map(|()| sequence)
     }
 
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
-    pub(crate) async fn finish(&self, backup: &Backup, sequence: u64) -> Result<()> {
-        let made = Made::finished(backup, sequence);
+    pub(crate) async fn finish(&self, backup: &Backup, survey: &Survey) -> Result<()> {
+        let sequence = survey.next_sequence;
+        let made = Made::finished(backup, sequence, survey.series);
         let remembered = self.read().await?;
         let all = remembered.made(&self.place);
         let is_over = |(at, (_, made)): &(usize, &(&str, Made))| {
@@ -498,8 +511,10 @@ impl<M: Memory> History<M> {
 }
 
 impl Survey {
-    pub(crate) fn places(&self) -> &[String] {
-        &self.places
+    /// Those of its backups that checks have found damaged.
+    pub(crate) fn damaged(&self, remembered: &Remembered) -> Vec<String> {
+        let is_listed = |id: &str| self.backups.iter().any(|backup| backup.id == id);
+        Vec::from_iter(remembered.damaged_at(&self.places[0], is_listed))
     }
 
     pub(crate) async fn check_is_ours(&self, bucket: &Bucket) -> Result<()> {

@@ -52,10 +52,26 @@ pub(crate) fn problems(remembered: &Remembered, own: &[String], now: Timestamp) 
             begun.trunc_secs()
         )
     });
-    restore.into_iter().chain(places.into_iter().flat_map(|place| problems_at(remembered, place, now))).collect()
+    let problems = |place: &str| {
+        // Until its first backup, the peer's place has the backups of another one.
+        let recorded = own.iter().find(|place| remembered.last_finished(place).is_some());
+        let damaged = match own.iter().position(|it| it == place) {
+            Some(0) => damaged(remembered, place, recorded.map_or(place, String::as_str)),
+            Some(_) if remembered.plan(place).is_none() => BTreeSet::new(),
+            _ => damaged(remembered, place, place),
+        };
+        problems_at(remembered, place, &damaged, now)
+    };
+    restore.into_iter().chain(places.into_iter().flat_map(problems)).collect()
 }
 
-fn problems_at(remembered: &Remembered, place: &str, now: Timestamp) -> Vec<String> {
+/// The damaged backups at a place, whose records are at `recorded`.
+fn damaged(remembered: &Remembered, place: &str, recorded: &str) -> BTreeSet<String> {
+    let made = BTreeSet::from_iter(remembered.made(recorded).into_iter().map(|(id, _)| id));
+    remembered.damaged_at(place, |id| made.contains(id))
+}
+
+fn problems_at(remembered: &Remembered, place: &str, damaged: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
     let mut all = Vec::from_iter(Kind::ALL.into_iter().filter_map(|kind| remembered.failure(place, kind)));
     let last = remembered.last_finished(place);
     if let Some((_, pins @ 1..)) = last {
@@ -71,7 +87,7 @@ fn problems_at(remembered: &Remembered, place: &str, now: Timestamp) -> Vec<Stri
         ));
     }
     let checked = remembered.checked(place).unwrap_or_default();
-    if let Some(id) = checked.damaged.iter().rfind(|id| !vanished.contains(id)) {
+    if let Some(id) = damaged.iter().rfind(|id| !vanished.contains(id)) {
         all.push(format!(
             "the backups are damaged, such as {id} (run `ipfs-cluster-ctl backup create`, and then `backup verify`. If that one stays \
              damaged, restore what you need from it, delete its folder, and run `backup create --take-over`)"

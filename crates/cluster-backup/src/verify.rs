@@ -38,6 +38,8 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let remembered = history.read().await?;
     let before = remembered.checked(&history.place).unwrap_or_default();
     let suspects = remembered.suspects(&history.place);
+    // Another place can be the same location.
+    let known_damaged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
     let retired = retired::list(&job.bucket).await?;
     let packs = list_packs(job).await?;
     let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
@@ -47,7 +49,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
             || due.contains(name)
             || retired.contains_key(name)
             || suspects.contains(name)
-            || before.packs.contains(name)
+            || known_damaged.contains(name)
     };
     // At once, because the operator can cancel the job at the first sight of damage.
     let distrust = async |name: &String| {
@@ -79,6 +81,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         packs: damaged.iter().take(SUSPECTS_MAX).cloned().collect(),
         after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
+        number: remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1,
     };
     let cleared = &suspects - &damaged;
     // Two checks of packs can have written at the same time.

@@ -48,10 +48,10 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     job.accept();
     let catalog = Catalog::load(job, Purpose::Prune).await?;
     let remembered = history.read().await?;
-    let damaged = remembered.damaged_at(survey.places());
+    let damaged = survey.damaged(&remembered);
     let mut retained = retained(job, all, &damaged, order).await;
-    let doubted =
-        [remembered.all_damaged(), relying_on(job, &catalog, all, &remembered.all_suspects()).await?].concat();
+    let mut doubted = relying_on(job, &catalog, all, &remembered.all_suspects()).await?;
+    doubted.extend(remembered.checks().flat_map(|checked| checked.damaged));
     retained.extend(order.retention.kept(&describe(all, &doubted)));
     let restored = remembered.restore_of();
     retained.extend(restored.as_deref());

@@ -269,6 +269,59 @@ async fn a_backup_at_another_address_is_remembered_although_jobs_have_overlapped
     assert_eq!(world.history().survey(&world.bucket(0)).await.unwrap().vanished, [(id, 3)]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn backups_that_those_of_another_location_have_replaced_are_missed() {
+    let world = World::with(&[1]);
+    let unrelated = world.fork();
+    let id = world.create(1).await.unwrap().id;
+    let other = History { place: "other".into(), ..world.history() };
+    create::run(&unrelated.job(0).0, &other, &world, Default::default()).await.unwrap();
+
+    let survey = world.history().survey(&unrelated.bucket(0)).await.unwrap();
+
+    assert_eq!(survey.vanished, [(id, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_that_was_found_at_another_address_counts_until_a_later_check() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    world.verify().await;
+    let copy = world.fork();
+    copy.change(&copy.names("packs").await[0], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    let other = History { place: "other".into(), ..world.history() };
+
+    crate::verify::run(&copy.job(0).0, &other, None).await.unwrap();
+
+    assert!(matches!(&world.problems().await[..], [only] if only.contains("the backups are damaged")));
+    world.verify().await;
+    assert_eq!(world.problems().await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_does_not_count_as_checked() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    world.verify().await;
+    let other = History { place: "other".into(), ..world.history() };
+
+    create::run(&world.fork().job(0).0, &other, &world, Default::default()).await.unwrap();
+
+    assert_eq!(other.read().await.unwrap().checked("other"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_that_has_written_nothing_makes_no_second_owner() {
+    let archive = World::with(&[1]);
+    archive.create(1).await.unwrap();
+    let other = archive.stranger();
+    let survey = other.history().survey(&other.bucket(0)).await.unwrap();
+
+    other.history().begin("failed", &survey, true).await.unwrap();
+
+    assert!(other.prune(1).await.unwrap_err().to_string().contains("belongs to another cluster"));
+}
+
 fn keeping_one() -> crate::prune::Order {
     let retention = Retention { last: 1, ..Retention::default() };
     crate::prune::Order { retention, is_cautious: false, is_dry_run: false }
