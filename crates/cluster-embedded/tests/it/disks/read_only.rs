@@ -3,20 +3,24 @@
 use super::*;
 use cluster_types::store::{Batch, Datastore};
 
-const IN_NAMESPACE: &str = "CLUSTER_TEST_CAN_MOUNT";
+const IN_NAMESPACE: &str = "CLUSTER_TEST_IN_NAMESPACE";
 
-/// Whether this process can mount. If not, it runs the calling test again in one that can.
 fn can_mount() -> bool {
+    is_in_namespace(&["--user", "--map-root-user", "--mount"])
+}
+
+/// Whether this process has these options of `unshare`. If not, it runs the calling test again in one that has.
+fn is_in_namespace(options: &[&str]) -> bool {
     if std::env::var_os(IN_NAMESPACE).is_some() {
         return true;
     }
     let unshare = || {
         let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--mount"]).env(IN_NAMESPACE, "1");
+        command.args(options).env(IN_NAMESPACE, "1");
         command
     };
     if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-        cluster_testkit::skip("mount namespaces are unavailable");
+        cluster_testkit::skip("user or mount namespaces are unavailable");
         return false;
     }
     let mut again = unshare();
@@ -137,4 +141,20 @@ async fn a_rebuild_that_cannot_take_over_a_disk_fails() {
     let rebuilt = Repository::rebuild(&config, folder.path(), Arc::new(MemoryStore::new()));
 
     assert!(rebuilt.is_err_and(|error| error.to_string().contains("lacks the blocks of the disk")));
+}
+
+#[tokio::test]
+async fn no_block_goes_into_a_segment_that_can_no_longer_be_opened() {
+    // There, modes keep out root too.
+    if !is_in_namespace(&["--user"]) {
+        return;
+    }
+    let shelf = Shelf::new();
+    let made = filled(shelf.config("0", &["20MB"]), 1).await;
+    let closed = std::os::unix::fs::PermissionsExt::from_mode(0o200);
+    fs::set_permissions(segments(&shelf.disk(0)).remove(0), closed).expect("changed");
+
+    fill(&made, [1]).await;
+
+    assert_eq!(segments(&shelf.disk(0)).len(), 2);
 }
