@@ -110,6 +110,8 @@ pub(crate) struct Checked {
     pub(crate) completed_at: Option<Timestamp>,
     /// It is above those of all checks that had ended when this one began, at any place.
     pub(crate) number: u64,
+    /// The backups have come from another place, so this can be a copy that nobody has read. The next check reads all of it.
+    pub(crate) is_unread_copy: bool,
 }
 
 /// The kinds of jobs whose failure is remembered.
@@ -390,7 +392,8 @@ impl<M: Memory> History<M> {
             }
         }
         edits.extend([self.vanished(if takes_over { &[] } else { &survey.vanished })]);
-        let checked = remembered.checked(&self.place);
+        let unread = || self.can_be_copy(survey).then(|| Checked { is_unread_copy: true, ..Checked::default() });
+        let checked = remembered.checked(&self.place).or_else(unread);
         let is_lost = |id: &String| takes_over && survey.vanished.iter().any(|(lost, _)| lost == id);
         let checked =
             checked.map(|it| Checked { damaged: it.damaged.into_iter().filter(|id| !is_lost(id)).collect(), ..it });
@@ -420,8 +423,7 @@ impl<M: Memory> History<M> {
 
     /// Fails if only other places have the records of the location. They would miss what is removed, or be a copy that still has it.
     pub(crate) fn check_has_records(&self, survey: &Survey) -> Result<()> {
-        let places = &survey.latest.places;
-        if places.is_empty() || places.iter().any(|place| self.is_own(place)) {
+        if !self.can_be_copy(survey) {
             return Ok(());
         }
         Err(Error::Invalid(
@@ -479,6 +481,12 @@ impl<M: Memory> History<M> {
 
     pub(crate) async fn set_restorable(&self, found: Restorable) -> Result<()> {
         self.change(vec![edit(Restorable::KEY.into(), Some(found).filter(|found| found.pins > 0))]).await
+    }
+
+    /// Whether only other places have a record of the latest backup.
+    fn can_be_copy(&self, survey: &Survey) -> bool {
+        let places = &survey.latest.places;
+        !places.is_empty() && !places.iter().any(|place| self.is_own(place))
     }
 
     fn is_own(&self, place: &str) -> bool {

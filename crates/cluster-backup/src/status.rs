@@ -96,6 +96,10 @@ fn problems_at(remembered: &Remembered, place: &str, damaged: &BTreeSet<String>,
         let advice = "run `ipfs-cluster-ctl backup create`, which uploads their blocks again, and then `backup verify`";
         all.push(format!("CAR files of the backups are damaged, such as {} ({advice})", pack::path(name)));
     }
+    if checked.is_unread_copy {
+        let advice = "run `ipfs-cluster-ctl backup verify`";
+        all.push(format!("the backups have another address now, and were not read there yet ({advice})"));
+    }
     if let Some(plan) = remembered.plan(place) {
         all.extend(lateness(&plan, last.map(|(started_at, _)| started_at), now));
         all.extend(last.and_then(|_| unchecked(&plan, checked.completed_at, now)));

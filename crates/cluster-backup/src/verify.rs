@@ -37,6 +37,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     }
     let remembered = history.read().await?;
     let before = remembered.checked(&history.place).unwrap_or_default();
+    let share = share.filter(|_| !before.is_unread_copy);
     let suspects = remembered.suspects(&history.place);
     // Another place can be the same location.
     let known_damaged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
@@ -82,6 +83,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
         number: remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1,
+        is_unread_copy: false,
     };
     let cleared = &suspects - &damaged;
     // Two checks of packs can have written at the same time.

@@ -299,15 +299,23 @@ async fn damage_that_was_found_at_another_address_counts_until_a_later_check() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_does_not_count_as_checked() {
+async fn a_copy_is_a_problem_until_a_check_has_read_all_of_it() {
     let world = World::with(&[1]);
     world.create(1).await.unwrap();
     world.verify().await;
     let other = History { place: "other".into(), ..world.history() };
 
-    create::run(&world.fork().job(0).0, &other, &world, Default::default()).await.unwrap();
+    let problems =
+        async || crate::status::problems(&other.read().await.unwrap(), &["other".into()], Default::default());
+    world.set(&[1, 2]);
+    let copy = world.fork();
 
-    assert_eq!(other.read().await.unwrap().checked("other"), None);
+    create::run(&copy.job(0).0, &other, &world, Default::default()).await.unwrap();
+
+    assert!(matches!(&problems().await[..], [only] if only.contains("were not read there")));
+    crate::verify::run(&copy.job(0).0, &other, Some(0.0)).await.unwrap();
+    assert_eq!(problems().await, [""; 0]);
+    assert!(other.read().await.unwrap().checked("other").is_some_and(|checked| checked.completed_at.is_some()));
 }
 
 #[tokio::test(start_paused = true)]
