@@ -13,7 +13,7 @@
 //! which shards it keeps.
 
 use crate::hash::Naming;
-use crate::links::{DAG_CBOR, LinksError};
+use crate::links::{DAG_CBOR, LinksError, links_of};
 use crate::{Block, RAW, shard};
 use crate::{IDENTITY, is_inline};
 use bytes::Bytes;
@@ -68,6 +68,14 @@ pub fn shard_of(root: &str) -> Option<Cid> {
     }
 }
 
+/// Returns the links of a root that is contained in its CID, as that of a cover is. Such a CID can be too long for [`Cid`].
+#[must_use]
+pub fn links_of_inline(root: &str) -> Vec<Cid> {
+    let Some(root) = root.parse::<CidGeneric<ROOT_MAX>>().ok().filter(is_inline) else { return Vec::new() };
+    let data = Bytes::copy_from_slice(root.hash().digest());
+    links_of(&Cid::new_v1(root.codec(), Multihash::default()), &data).unwrap_or_default()
+}
+
 /// The CID under which a block has no links.
 fn raw(cid: &Cid) -> Cid {
     Cid::new_v1(RAW, *cid.hash())
@@ -81,7 +89,6 @@ fn encoded(data: &Ipld) -> Bytes {
 mod tests {
     use super::*;
     use crate::DAG_PB;
-    use crate::links::links_of;
 
     /// The two blocks of the shard are a leaf and a node with links.
     fn shard() -> (Block, [Cid; 2]) {
@@ -96,8 +103,7 @@ mod tests {
         let cover = Cover::of(&shard).expect("a shard");
 
         assert_eq!(links_of(&cover.list.cid, &cover.list.data), Ok(blocks.iter().map(raw).collect()));
-        let root: CidGeneric<ROOT_MAX> = cover.root.parse().expect("a CID");
-        let links = links_of(&shard.cid, &Bytes::copy_from_slice(root.hash().digest())).expect("links");
+        let links = links_of_inline(&cover.root);
         assert_eq!(BTreeMap::from_iter(links.iter().map(|link| (link, ()))).len(), 2);
         assert!(links.contains(&raw(&shard.cid)) && links.contains(&cover.list.cid));
     }

@@ -88,7 +88,9 @@ impl IpfsHttp {
         // The daemon changes no pins while it lists them, so the list must end first.
         let mut roots = Vec::new();
         while let Some(row) = self.next_row(&mut lines).await? {
-            roots.extend(cid_of_pin(&row.cid).ok().filter(|cid| cid.codec() != dag::RAW));
+            // The daemon finds the blocks of a shard through the list of its cover.
+            let inlined = dag::cover::links_of_inline(&row.cid).into_iter().map(Cid);
+            roots.extend(inlined.chain(cid_of_pin(&row.cid).ok()).filter(|cid| cid.codec() != dag::RAW));
         }
         stream::iter(roots)
             .map(Ok)
@@ -156,7 +158,9 @@ impl IpfsHttp {
 
     async fn store_directory(&self, entries: &[Cid]) -> Result<Cid, ConnectorError> {
         let link = |(number, cid): (usize, &Cid)| Link { cid: **cid, name: format!("{number:04}"), tsize: 0 };
-        let links = entries.iter().enumerate().map(link).collect();
+        let mut links = Vec::from_iter(entries.iter().enumerate().map(link));
+        // The daemon would keep an equal block of an earlier collection, which can be damaged by now.
+        links.iter_mut().take(1).for_each(|first| first.name += &format!("-{}", self.clock.now().wall));
         let data = Node { links, data: UnixFs::new(Kind::Directory).encode() }.encode();
         let cid = Cid(Naming::default().cid(dag::DAG_PB, &data));
         self.put_blocks(stream::iter([Ok(Block::claimed(cid, data))]).boxed()).await?;

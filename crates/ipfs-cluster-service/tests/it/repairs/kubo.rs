@@ -403,6 +403,28 @@ fn proc_a_kubo_collects_nothing_below_a_damaged_block_that_it_can_parse() {
 }
 
 #[test]
+fn proc_a_kubo_collects_nothing_by_the_damaged_list_of_a_shard() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (place, peer) = peer_of(&kubo, "720h");
+    let file = place.path().join("file");
+    fs::write(&file, tree::bytes(1, 600_000)).expect("written");
+    let sharded = ["add", "--shard", "--shard-size=1000000", "--wait", file.to_str().expect("a path")];
+    assert_eq!(peer.ctl(&sharded).code, 0);
+    let cover = kubo.ask(&["pin", "ls", "--quiet", "--type=recursive"]);
+    let mut links = cover.lines().flat_map(dag::cover::links_of_inline);
+    let list = links.find(|cid| cid.codec() != dag::RAW).expect("a list").to_string();
+    let leaf = kubo.file_of(kubo.ask(&["refs", &list]).lines().next().expect("a leaf"));
+    let mut bytes = fs::read(kubo.file_of(&list)).expect("read");
+    bytes[20] ^= 1;
+    fs::write(kubo.file_of(&list), bytes).expect("written");
+
+    assert_eq!((peer.ctl(&["ipfs", "gc"]).code, leaf.exists()), (1, true));
+
+    assert_eq!(peer.ctl(&["verify", "--all"]).code, 0);
+    assert_eq!((peer.ctl(&["ipfs", "gc"]).code, leaf.exists()), (0, true));
+}
+
+#[test]
 fn proc_a_new_pin_over_a_rotten_block_of_a_kubo_is_never_pinned() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (_place, peer) = peer_of(&kubo, "720h");
