@@ -436,6 +436,7 @@ impl TrackerShell {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
             // true for most of their pins.
             let is_held = !matches!(self.parts.connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));
+            let is_held = is_held || self.has_lost_shard(&pin)?;
             match if is_held { self.may_let_go(&pin) } else { Some(Release::Unpin) } {
                 Some(Release::Unpin) => {}
                 Some(Release::HandOver) => return Ok(()),
@@ -453,6 +454,16 @@ impl TrackerShell {
             }
             unpinned => Ok(unpinned.map_err(failure)?),
         }
+    }
+
+    /// A Kubo finds the pin of a shard only through its node. So one that was whole here, and seems unpinned, is damaged.
+    fn has_lost_shard(&self, pin: &Pin) -> Result<bool, WorkError> {
+        let row = || blocking(|| read(&*self.parts.store, &pin.cid)).map_err(failure);
+        let is_lost = pin.kind == PinType::Shard && row()?.is_some_and(|row| row.has_counted());
+        if is_lost {
+            self.integrity.note_damage(&[pin.cid], NOTICED);
+        }
+        Ok(is_lost)
     }
 
     /// A kept copy counts, so content is not called that if the daemon lacks its pin.
