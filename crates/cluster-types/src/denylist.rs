@@ -1,7 +1,8 @@
 //! The denylist of a cluster. Each entry is a record among the settings, so that changes at two peers never replace each other.
 //!
 //! ```text
-//! setting/deny/rule/RULE    setting/deny/url/URL    setting/deny/whole
+//! setting/deny/rule/RULE    setting/deny/url/URL
+//! setting/deny/removed/ENTRY    it was removed, so a saved copy of the list that has it is outdated
 //! ```
 
 use crate::Edit;
@@ -37,8 +38,8 @@ pub struct DenylistReport {
 }
 
 impl Denylist {
-    /// The record that each change writes. Without it, the others can have been lost, also if there are some.
-    pub const WHOLE: &str = "setting/deny/whole";
+    /// What the keys of the records of removed entries begin with.
+    pub const REMOVED: &str = "setting/deny/removed/";
 
     /// Reads its entries among these records.
     #[must_use]
@@ -58,6 +59,16 @@ impl Denylist {
         Self { rules: &self.rules - &other.rules, subscriptions: &self.subscriptions - &other.subscriptions }
     }
 
+    /// Its entries that these records neither have nor know as removed.
+    #[must_use]
+    pub fn unknown_to(&self, records: &Records) -> Self {
+        let mut unknown = self.without(&Self::of(records));
+        for entries in [&mut unknown.rules, &mut unknown.subscriptions] {
+            entries.retain(|entry| !records.contains_key(&format!("{}{entry}", Self::REMOVED)));
+        }
+        unknown
+    }
+
     /// The edits that add these entries, or remove them.
     #[must_use]
     pub fn edits(&self, adds: bool) -> Vec<Edit> {
@@ -66,6 +77,9 @@ impl Denylist {
             .iter()
             .map(|rule| format!("{RULE}{rule}"))
             .chain(self.subscriptions.iter().map(|url| format!("{URL}{url}")));
-        keys.map(|key| Edit::Record(key, adds.then(|| vec![1]))).collect()
+        // First, so that an interruption leaves no entry unknown.
+        let removals = self.entries().filter(|_| !adds).map(|entry| format!("{}{entry}", Self::REMOVED));
+        let removals = removals.map(|key| Edit::Record(key, Some(vec![1])));
+        removals.chain(keys.map(|key| Edit::Record(key, adds.then(|| vec![1])))).collect()
     }
 }

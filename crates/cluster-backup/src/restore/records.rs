@@ -75,11 +75,12 @@ pub(super) async fn note_if_open(job: &Job, rpc: &Rpc, backup: &Stored) -> Resul
     Ok(())
 }
 
-/// Not those of the backups: this cluster has its own, or it could not restore. Its denylist can have had later entries.
+/// Not those of the backups: this cluster has its own, or it could not restore. Nor removals from the denylist, which it can have undone.
 fn missing_settings(saved: &Records, existing: &Records) -> RecordEdits {
     let is_wanted = |key: &str| key.strip_prefix(Settings::PREFIX).is_some_and(|path| path != SETTING);
-    let missing =
-        saved.iter().filter(|(key, _)| is_wanted(key) && *key != Denylist::WHOLE && !existing.contains_key(*key));
+    let missing = saved
+        .iter()
+        .filter(|(key, _)| is_wanted(key) && !key.starts_with(Denylist::REMOVED) && !existing.contains_key(*key));
     missing.map(|(key, value)| (key.clone(), Some(value.clone()))).collect()
 }
 

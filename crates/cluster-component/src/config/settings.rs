@@ -79,8 +79,8 @@ impl Settings {
         Live::new(self.records.clone(), Box::new(apply))
     }
 
-    /// The denylist of the cluster, for a connector that obeys it. The entries of its `saved` copy count too, unless the records
-    /// are [whole](Denylist::WHOLE).
+    /// The denylist of the cluster, for a connector that obeys it. The entries of its `saved` copy count too, as long as the
+    /// records do not know them.
     #[must_use]
     pub fn follow_denylist(&self, saved: Denylist) -> Live<Denylist> {
         let saved = self.saved_denylist.get_or_init(|| saved).clone();
@@ -90,8 +90,7 @@ impl Settings {
     /// The entries of the denylist that count only because of the saved copy.
     #[must_use]
     pub fn lost_denials(&self) -> Denylist {
-        let records = Arc::clone(&self.records.borrow());
-        denylist_of(&records, self.saved_denylist.get()).without(&Denylist::of(&records))
+        self.saved_denylist.get().map(|saved| saved.unknown_to(&self.records.borrow())).unwrap_or_default()
     }
 
     /// The denylist of the cluster, and its hash.
@@ -152,8 +151,7 @@ impl Settings {
         };
         let denied = Denylist::of(&[(record.to_owned(), Vec::new())].into());
         // A URL can have a login or a token.
-        record == Denylist::WHOLE
-            || !denied.rules.is_empty()
+        !denied.rules.is_empty()
             || denied.subscriptions.iter().any(|url| !url.contains(['@', '?']))
             || self.keys.lock().values().any(is_its)
     }
@@ -308,9 +306,9 @@ impl Section {
 
 fn denylist_of(records: &Records, saved: Option<&Denylist>) -> Denylist {
     let mut list = Denylist::of(records);
-    if let Some(saved) = saved.filter(|_| !records.contains_key(Denylist::WHOLE)) {
-        list.rules.extend(saved.rules.iter().cloned());
-        list.subscriptions.extend(saved.subscriptions.iter().cloned());
+    if let Some(lost) = saved.map(|saved| saved.unknown_to(records)) {
+        list.rules.extend(lost.rules);
+        list.subscriptions.extend(lost.subscriptions);
     }
     list
 }

@@ -3,12 +3,13 @@
 use super::MainCluster;
 use cluster_component::config::Settings;
 use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
 use cluster_types::Edit;
 use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::settings::MemberValue;
 use std::collections::BTreeSet;
 
-/// Every peer reads all settings once a second. Longer lists are subscribed to.
+/// Every peer reads all settings once a second. Longer lists are subscribed to. About as many removed entries are remembered.
 const ENTRIES_MAX: usize = 5_000;
 
 /// An entry is a part of the key of its record.
@@ -28,13 +29,9 @@ impl MainCluster {
                 "the denylist has no entry {unknown:?}: see `ipfs-cluster-ctl deny ls`, and use --subscribe for a URL"
             )));
         }
-        // They stop counting once the records are whole, so they go first.
-        let lost = self.parts.settings.lost_denials().without(entries);
-        if lost != Denylist::default() {
-            self.pin_log.log_asked_records(lost.edits(true)).await?;
-        }
-        let whole = Edit::Record(Denylist::WHOLE.into(), Some(vec![1]));
-        self.pin_log.log_asked_records([entries.edits(adds), vec![whole]].concat()).await?;
+        let removed = blocking(|| self.state.records(Denylist::REMOVED))?.into_keys();
+        let forgotten = removed.skip(ENTRIES_MAX).map(|key| Edit::Record(key, None));
+        self.pin_log.log_asked_records(forgotten.chain(entries.edits(adds)).collect()).await?;
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 

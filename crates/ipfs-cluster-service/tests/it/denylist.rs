@@ -70,7 +70,7 @@ fn proc_the_first_request_at_a_gateway_obeys_a_rule_that_its_peer_has_missed() {
 }
 
 #[test]
-fn proc_a_rule_outlives_the_loss_of_the_datastore_and_is_recorded_with_the_next_change() {
+fn proc_a_rule_outlives_the_loss_of_the_datastore_until_it_is_removed() {
     let (places, mut peers) = cluster(&[&service], |_| {});
     let cid = add_at(&peers[0], &places, b"content");
     deny(&peers[0], &["add", &cid]);
@@ -89,8 +89,8 @@ fn proc_a_rule_outlives_the_loss_of_the_datastore_and_is_recorded_with_the_next_
     until(&again, &["health"], |health| health.contains("has lost the denylist"));
     deny(&again, &["add", "/ipns/example.org"]);
     assert_eq!(served(&again), "410");
+    deny(&again, &["rm", &cid]);
     until(&again, &["health"], |health| !health.contains("has lost the denylist"));
-    deny(&again, &["rm", &cid, "/ipns/example.org"]);
     assert_eq!(served(&again), "200");
 }
 
