@@ -145,8 +145,9 @@ impl GatewayHandler {
         if let Some(caught_up) = self.options.caught_up.as_ref().filter(|it| it.peek().is_none()) {
             caught_up.clone().await;
         }
-        if self.options.users.as_ref().is_some_and(|users| users.is_peer_removed()) {
-            return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, "this peer was removed from its cluster"));
+        if self.options.users.as_ref().is_some_and(|users| users.is_peer_cut_off()) {
+            let reason = "this peer was removed from its cluster, or does not get its settings (see its log)";
+            return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, reason));
         }
         let guard = self.options.guard.as_ref();
         let Some(guard) = guard else { return Ok(self.answer(&head, None).await.unwrap_or_else(Refusal::answer)) };

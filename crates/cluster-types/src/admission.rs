@@ -77,3 +77,12 @@ pub struct Standing {
     /// Whether the peer that answers has joined by an invitation, or has invited another.
     pub is_invited: bool,
 }
+
+impl Standing {
+    /// Whether a peer with this standing must serve nobody, because it misses revocations and rules of the denylist. One that has
+    /// its trust only from files keeps serving.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.is_expelled || self.is_invited && (self.is_untrusted || self.lacks_records)
+    }
+}

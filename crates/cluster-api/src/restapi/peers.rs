@@ -113,7 +113,8 @@ pub(super) async fn ready(api: &RestApi, guard: &cluster_http::access::Guard) ->
     match api.rpc.call::<Cluster::Serves>(Target::Local, ()).await {
         Ok(()) if lacks_records => answer::refusal(
             StatusCode::SERVICE_UNAVAILABLE,
-            "the users and the settings are still being received".to_owned(),
+            "the users and the settings are still being received, or the members refuse this peer (see its log)"
+                .to_owned(),
         ),
         Ok(()) => answer::no_content(),
         // This is not logged as an error, because probes ask every few seconds.

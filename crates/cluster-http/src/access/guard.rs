@@ -127,9 +127,9 @@ impl Guard {
         })
     }
 
-    /// Whether this peer is still receiving the users and the settings that it has missed before its start.
+    /// Whether this peer is still receiving the users and the settings that it has missed before its start, or is cut off from them.
     pub fn lacks_records(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.users.standing().await.is_ok_and(|standing| standing.lacks_records) })
+        Box::pin(async { self.users.standing().await.is_ok_and(|it| it.lacks_records || it.is_cut_off()) })
     }
 
     /// The current time. Tokens expire by this clock.

@@ -101,10 +101,10 @@ impl Users {
         self.exist.load(Ordering::Relaxed)
     }
 
-    /// Whether the members are known to have removed this peer, which then gets no revocations and no rules of the denylist.
+    /// Whether this peer is known to be [cut off](Standing::is_cut_off).
     #[must_use]
-    pub fn is_peer_removed(&self) -> bool {
-        self.standing.lock().0.is_expelled
+    pub fn is_peer_cut_off(&self) -> bool {
+        self.standing.lock().0.is_cut_off()
     }
 
     /// Waits a moment for the records that this peer has missed before its start.

@@ -3,6 +3,7 @@
 //!
 //! Trust need not be mutual, and a member can have missed an invitation. So only the refusal of a *sponsor* counts: a member through
 //! which this peer joins, one that has users which this peer has never got, one that knows of its removal, or one of a majority that refuses.
+//! For an invited peer, two are enough. The members are asked again whenever none of those that have accepted this peer is connected.
 
 use super::readiness::{ASKED_MAX, peers_in};
 use super::{MainCluster, Parts};
@@ -11,7 +12,7 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_types::account::HAS_USERS;
-use cluster_types::admission::Standing;
+use cluster_types::admission::{RecordedTrust, Standing};
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId};
 use futures::future::join_all;
@@ -48,15 +49,19 @@ pub(super) struct Inquiry {
     /// The connected peers that this one does not trust, and what each has answered.
     strangers: BTreeMap<PeerId, Stranger>,
     standing: Standing,
+    /// Whether a trusted member has said that this peer was removed. That is final; the word of a stranger is not.
+    is_expelled: bool,
     /// A round counts for all callers that have waited for it.
     answered_at: Duration,
 }
 
-#[derive(PartialEq, Eq)]
 enum Stranger {
-    Member,
     Outsider,
-    Silent { due_at: Duration },
+    /// It can be a member whose invitation this peer has missed. The standing is the default while it is silent.
+    Candidate {
+        said: Standing,
+        due_at: Duration,
+    },
 }
 
 enum Reply {
@@ -74,11 +79,11 @@ impl MainCluster {
     pub(super) async fn check_standing(&self, addresses: &[Multiaddr]) -> Standing {
         let asked_at = self.parts.clock.now().mono;
         let mut inquiry = self.inquiry.lock().await;
-        let is_open = inquiry.received.is_empty()
-            || inquiry.standing.lacks_records
-            || inquiry.sponsors.iter().flatten().any(|peer| !inquiry.received.contains(peer));
+        let leadership = self.parts.consensus.leadership();
+        let is_in_doubt = || inquiry.standing.is_untrusted || !self.is_accepted(&inquiry);
+        let is_open = inquiry.is_starting() || leadership == Leadership::EveryPeer && is_in_doubt();
         if is_open && inquiry.answered_at <= asked_at && !self.config.follower_mode {
-            match self.parts.consensus.leadership() {
+            match leadership {
                 Leadership::EveryPeer => self.ask_members(&mut inquiry, addresses).await,
                 _ => self.ask_leader(&mut inquiry).await,
             }
@@ -89,6 +94,11 @@ impl MainCluster {
             (standing.is_untrusted, standing.is_expelled) = (true, true);
         }
         standing
+    }
+
+    /// Whether a member is connected that has taken this peer for one. It passes its changes on.
+    fn is_accepted(&self, inquiry: &Inquiry) -> bool {
+        !inquiry.received.is_disjoint(&self.parts.network.connected())
     }
 
     /// Without a leader nothing can be revoked, and the operator must get in.
@@ -111,6 +121,7 @@ impl MainCluster {
 
     async fn ask_members(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) {
         let now = || self.parts.clock.now().mono;
+        let is_starting = inquiry.is_starting();
         let mut sponsors = match inquiry.sponsors.clone() {
             Some(sponsors) => sponsors,
             None => self.find_sponsors(inquiry, addresses).await,
@@ -123,28 +134,34 @@ impl MainCluster {
             asked.retain(|peer| connected.contains(peer) && inquiry.due_at.get(peer).is_none_or(|due| *due <= now()));
         }
         let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
-        inquiry.standing.lacks_records = replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
+        inquiry.standing.lacks_records =
+            is_starting && replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
+        let trust = self.recorded_trust().unwrap_or_default();
+        inquiry.standing.is_invited = trust.given.contains(&self.parts.rpc.me());
         let refusals = replies.iter().filter(|reply| matches!(reply, Reply::Refused(_))).count();
-        let do_most_refuse = refusals * 2 > self.known_members().len() + 1;
+        let do_enough_refuse =
+            refusals * 2 > self.known_members().len() + 1 || refusals > 1 && inquiry.standing.is_invited;
         let before = inquiry.refusing.clone();
         let has_users = blocking(|| self.state.record(HAS_USERS)).is_ok_and(|record| record.is_some());
-        let does_any_trust =
-            !inquiry.received.is_empty() || replies.iter().any(|reply| matches!(reply, Reply::Received));
+        let does_any_trust = self.is_accepted(inquiry) || replies.iter().any(|reply| matches!(reply, Reply::Received));
         for (peer, reply) in asked.into_iter().zip(replies) {
             if let Reply::Refused(said) = &reply
-                && (said.is_expelled || said.has_users && !has_users || do_most_refuse && !does_any_trust)
+                && (said.is_expelled || said.has_users && !has_users || do_enough_refuse && !does_any_trust)
             {
-                inquiry.standing.is_expelled |= said.is_expelled;
+                inquiry.is_expelled |= said.is_expelled;
                 sponsors.insert(peer);
             }
             inquiry.note(peer, &reply, sponsors.contains(&peer), now());
         }
-        if has_users && inquiry.received.is_empty() {
-            inquiry.standing.lacks_records |= self.reaches_later_member(inquiry).await;
-        }
+        let later = if does_any_trust { Vec::new() } else { self.ask_later_members(inquiry, &trust).await };
+        // Their records cannot be taken, but those here are outdated.
+        inquiry.standing.lacks_records |=
+            has_users && inquiry.received.is_empty() && later.iter().any(|said| said.has_users && !said.is_untrusted);
+        inquiry.standing.is_expelled = inquiry.is_expelled || later.iter().any(|said| said.is_expelled);
         // One member that trusts this peer passes its changes on.
-        let is_trusted =
-            !inquiry.standing.is_expelled && inquiry.received.iter().any(|peer| has_users || sponsors.contains(peer));
+        let is_trusted = !inquiry.is_expelled
+            && does_any_trust
+            && inquiry.received.iter().any(|peer| has_users || sponsors.contains(peer));
         inquiry.refusing.retain(|peer| !is_trusted && !self.parts.consensus.has_left(peer));
         inquiry.sponsors = Some(sponsors);
         if inquiry.refusing != before {
@@ -152,42 +169,42 @@ impl MainCluster {
             let store = &*self.parts.store;
             let _this_run_remembers = blocking(|| REFUSING.set(store, Some(&row)).and_then(|()| store.sync()));
         }
-        if !inquiry.standing.is_untrusted && !inquiry.refusing.is_empty() {
+        let is_untrusted = inquiry.standing.is_expelled || !inquiry.refusing.is_empty();
+        if is_untrusted && !inquiry.standing.is_untrusted {
             tracing::warn!("{UNTRUSTED}");
         }
-        inquiry.standing.is_untrusted = !inquiry.refusing.is_empty();
-        self.pin_log.set_untrusted(inquiry.standing.is_untrusted);
+        inquiry.standing.is_untrusted = is_untrusted;
+        self.pin_log.set_untrusted(is_untrusted);
     }
 
-    /// Whether an invited peer has users and trusts this one, which has missed its invitation. Its records cannot be taken, but those
-    /// here are outdated.
-    async fn reaches_later_member(&self, inquiry: &mut Inquiry) -> bool {
+    /// What the connected peers say whose invitations this one can have missed.
+    async fn ask_later_members(&self, inquiry: &mut Inquiry, trust: &RecordedTrust) -> Vec<Standing> {
         let Parts { network, consensus, clock, rpc, .. } = &self.parts;
         let connected = network.connected();
-        let Ok(trust) = self.recorded_trust() else { return false };
-        // Only a member that is away can have invited it unnoticed.
+        // Only a member that is away can have invited one unnoticed.
         let members = self.roster.voters().await.unwrap_or_default();
         if members.iter().all(|member| *member == rpc.me() || connected.contains(member)) {
-            return false;
+            return Vec::new();
         }
         let is_stranger =
             |peer: &PeerId| connected.contains(peer) && !consensus.trusts(peer) && !trust.ended.contains(peer);
-        let is_due = |said: &Stranger| matches!(said, Stranger::Silent { due_at } if *due_at <= clock.now().mono);
-        inquiry.strangers.retain(|peer, said| is_stranger(peer) && !is_due(said));
+        let is_due = |it: &Stranger| matches!(it, Stranger::Candidate { due_at, .. } if *due_at <= clock.now().mono);
+        inquiry.strangers.retain(|peer, it| is_stranger(peer) && !is_due(it));
         let ask = async |peer| {
             let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
             let said = match in_time(&**clock, ANSWERED_WITHIN, asking).await {
-                Some(Ok(Standing { has_users: true, is_untrusted: false, is_invited: true, .. })) => Stranger::Member,
-                Some(Ok(_)) => Stranger::Outsider,
-                Some(Err(error)) if error.kind != RpcErrorKind::Unreachable => Stranger::Outsider,
-                Some(Err(_)) | None => Stranger::Silent { due_at: clock.now().mono + ASKED_EVERY },
+                Some(Ok(said)) if said.is_invited => said,
+                Some(Ok(_)) => return (peer, Stranger::Outsider),
+                Some(Err(error)) if error.kind != RpcErrorKind::Unreachable => return (peer, Stranger::Outsider),
+                Some(Err(_)) | None => Standing::default(),
             };
-            (peer, said)
+            (peer, Stranger::Candidate { said, due_at: clock.now().mono + ASKED_EVERY })
         };
         let new = connected.iter().filter(|peer| is_stranger(peer) && !inquiry.strangers.contains_key(peer));
         let new = Vec::from_iter(new.copied().take(ASKED_MAX));
         inquiry.strangers.extend(join_all(new.into_iter().map(ask)).await);
-        inquiry.strangers.values().any(|said| *said == Stranger::Member)
+        let said = |it: &Stranger| if let Stranger::Candidate { said, .. } = it { Some(*said) } else { None };
+        inquiry.strangers.values().filter_map(said).collect()
     }
 
     async fn find_sponsors(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) -> BTreeSet<PeerId> {
@@ -221,6 +238,13 @@ impl MainCluster {
 }
 
 impl Inquiry {
+    /// Whether this peer can still lack records from before its start.
+    fn is_starting(&self) -> bool {
+        self.received.is_empty()
+            || self.standing.lacks_records
+            || self.sponsors.iter().flatten().any(|peer| !self.received.contains(peer))
+    }
+
     fn note(&mut self, peer: PeerId, reply: &Reply, is_sponsor: bool, now: Duration) {
         let due = match reply {
             Reply::Received | Reply::Unable => Duration::MAX,

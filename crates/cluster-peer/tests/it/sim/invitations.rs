@@ -207,6 +207,44 @@ fn a_peer_that_reaches_only_a_member_whose_invitation_it_has_missed_doubts_its_r
 }
 
 #[test]
+fn a_removed_peer_that_reaches_only_its_successor_takes_no_pin() {
+    let mut cluster = strict(1);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.run(60);
+    cluster.crash(2);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 3));
+    cluster.ask(0, |c| async move { c.peer_remove(name_of(2)).await }).expect("removed");
+    cluster.run(60);
+    (0..2).for_each(|number| cluster.crash(number));
+
+    cluster.change(2, Peer::start);
+
+    assert!(!takes_pin(&cluster, 2));
+}
+
+#[test]
+fn a_peer_whose_invitation_was_lost_with_its_maker_takes_no_pin_until_it_is_invited_again() {
+    let mut cluster = strict(1);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.run(60);
+    (0..2).for_each(|number| cluster.crash(number));
+    assert!(admits(&cluster, 2, invite(&cluster, 2), 3));
+    cluster.crash(3);
+    cluster.change(3, Peer::start);
+    cluster.run(60);
+    assert!(takes_pin(&cluster, 3));
+
+    cluster.crash(2);
+    (0..2).for_each(|number| cluster.change(number, Peer::start));
+    cluster.run(60);
+    assert!(!takes_pin(&cluster, 3));
+
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 3));
+    cluster.run(60);
+    assert!(takes_pin(&cluster, 3) && cluster.stored(0, 1).is_some());
+}
+
+#[test]
 fn a_stranger_with_users_of_its_own_does_not_make_a_peer_doubt_its_records() {
     let mut cluster = strict(1);
     let add_user = |cluster: &Cluster, at| {
