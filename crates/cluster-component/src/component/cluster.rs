@@ -148,6 +148,11 @@ pub trait Copies: Send + Sync + 'static {
     /// Moves copies to peers with more free space, or only reports the plan.
     async fn rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError>;
 
+    /// The same, without the rebalances of other members.
+    async fn own_rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
+        self.rebalance(order).await
+    }
+
     /// Collects garbage at all peers.
     async fn repo_gc(&self) -> Result<GlobalRepoGc, ClusterError>;
 

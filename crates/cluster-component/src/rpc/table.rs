@@ -327,6 +327,8 @@ rpc_table! {
         Trusted unary Replacing (()) -> Vec<PeerId> = |c, ()| value(c.members.replacing());
         /// Moves copies to peers with more free space, or only reports the plan.
         Closed unary Rebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.copies).rebalance(order);
+        /// The same for the rebalance of this peer only. The reference does not have it.
+        Trusted unary OwnRebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.copies).own_rebalance(order);
         /// How many pins are allocated to fewer present peers than their minimum.
         Closed unary Copies (()) -> BelowMinimum = |c, ()| c.reports.copies();
         /// Joins the cluster of the member at this address.

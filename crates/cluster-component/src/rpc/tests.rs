@@ -111,6 +111,7 @@ fn method_policies_match_the_reference() {
         "Cluster.HandOverBlock",
         "Cluster.MetMembers",
         "Cluster.MetAddresses",
+        "Cluster.OwnRebalance",
         "Cluster.TakeChanges",
         "Cluster.PurgeParts",
         "Cluster.PurgedParts",

@@ -302,9 +302,11 @@ impl Copies for MainCluster {
 
     async fn rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
         self.pin_log.refuse_if_follower()?;
-        if order == RebalanceOrder::Stop {
-            self.cancel_rebalances_of_others().await?;
-        }
+        self.rebalance_anywhere(order).await
+    }
+
+    async fn own_rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
+        self.pin_log.refuse_if_follower()?;
         let (pinned, tasks) = (Arc::clone(&self).list_status(TrackerStatus::PINNED), self.tasks.get());
         Arc::clone(&self.planner).rebalance(order, pinned, tasks.ok_or(ClusterError::Shutdown)?).await
     }

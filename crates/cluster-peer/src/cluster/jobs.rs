@@ -2,14 +2,16 @@
 //! in the same form.
 
 use super::MainCluster;
+use crate::placement::REBALANCE_RUNS;
 use async_trait::async_trait;
 use cluster_component::component::{Copies as _, JobReader, Jobs, Started};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Caller, Jobs as JobsRpc, Target};
+use cluster_component::rpc::{Caller, Cluster as ClusterRpc, Jobs as JobsRpc, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::job::{Job, JobKind, JobState, JobsReport, WorkerReport};
+use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::settings::MemberValue;
 use cluster_types::{Cid, DrainOrder, DrainProgress, DrainState, PeerId, Placement};
 use futures::future::join_all;
@@ -140,15 +142,42 @@ impl Jobs for MainCluster {
 }
 
 impl MainCluster {
-    /// Behind a balancer, a client cannot choose the peer that does the work.
-    pub(super) async fn cancel_rebalances_of_others(&self) -> Result<(), ClusterError> {
-        let is_meant = |job: &Job| {
-            job.kind == JobKind::Rebalance && job.state == JobState::Running && job.peer != Some(self.parts.rpc.me())
-        };
-        for job in self.jobs().await?.jobs.into_iter().filter(is_meant) {
-            self.cancel_job(job.id).await?;
+    /// Behind a balancer, a client cannot choose the peer that does the work. So all members are asked, and the answer is the
+    /// rebalance that runs, or else the latest.
+    pub(super) async fn rebalance_anywhere(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
+        if order == RebalanceOrder::DryRun {
+            return self.own_rebalance(order).await;
         }
-        Ok(())
+        let rpc = &self.parts.rpc;
+        let mut members = self.roster.voters().await?;
+        members.insert(rpc.me());
+        let ask = async |peer: PeerId, order| {
+            let asking = rpc.call::<ClusterRpc::OwnRebalance>(Target::Peer(peer), order);
+            (peer, in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await.unwrap_or_else(|| Err(super::late())))
+        };
+        let answers = join_all(members.into_iter().map(|peer| ask(peer, RebalanceOrder::Report))).await;
+        let reports = Vec::from_iter(answers.iter().filter_map(|(peer, report)| Some((*peer, report.as_ref().ok()?))));
+        let latest = reports.iter().max_by_key(|(_, report)| (report.running, report.started_at));
+        let mut latest = latest.map(|(_, report)| (*report).clone()).unwrap_or_default();
+        let is_silent = |error: &RpcError| error.kind == RpcErrorKind::Unreachable;
+        let silent = answers.iter().find(|(_, report)| report.as_ref().is_err_and(is_silent));
+        match (order, silent) {
+            (RebalanceOrder::Start, _) if latest.running => return Err(ClusterError::Invalid(REBALANCE_RUNS.into())),
+            (RebalanceOrder::Start, _) => return Arc::clone(&self).own_rebalance(order).await,
+            (RebalanceOrder::Stop, Some((peer, _))) if !latest.running => {
+                return Err(ClusterError::Invalid(format!(
+                    "the member {} does not answer, and can be moving copies: retry when it does. No other member is",
+                    self.roster.name_of(peer)
+                )));
+            }
+            (RebalanceOrder::Stop, _) => {
+                for (peer, _) in reports.iter().filter(|(_, report)| report.running) {
+                    latest = ask(*peer, order).await.1?;
+                }
+            }
+            _ => {}
+        }
+        Ok(latest)
     }
 
     fn scope(&self) -> Result<&TaskScope, ClusterError> {

@@ -34,6 +34,8 @@ const ASKED_EVERY: Duration = Duration::from_secs(2);
 /// How long a copy can take before the next one begins.
 const COPY_MAX: Duration = Duration::from_secs(3600);
 
+pub(crate) const REBALANCE_RUNS: &str = "a rebalance is already running: wait for it to finish, or stop it first";
+
 /// The statuses of the pins that some peer has pinned.
 pub(crate) type Pinned = PageStream<GlobalPinInfo, ClusterError>;
 
@@ -71,9 +73,7 @@ impl Planner {
             RebalanceOrder::DryRun => return Ok(self.plan_rebalance(pinned).await?.1),
             RebalanceOrder::Start => {
                 if self.rebalance.lock().running {
-                    return Err(ClusterError::Invalid(
-                        "a rebalance is already running: wait for it to finish, or stop it first".into(),
-                    ));
+                    return Err(ClusterError::Invalid(REBALANCE_RUNS.into()));
                 }
                 if let Some(problem) = self.roster.quorum().await?.problem() {
                     return Err(ClusterError::Invalid(problem));

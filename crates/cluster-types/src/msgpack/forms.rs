@@ -13,6 +13,7 @@ use crate::job::JobsReport;
 use crate::metric::nanos;
 use crate::problem::Problem;
 use crate::purge::{Part, PurgeOrder, Purged};
+use crate::rebalance::{Rebalance, RebalanceOrder};
 use crate::settings::UsedValues;
 use crate::trash::{Removed, TrashQuery};
 use crate::{
@@ -184,6 +185,8 @@ as_json! {
     (PeerId, String), "member";
     Standing, "standing of a peer";
     JobsReport, "list of jobs";
+    Rebalance, "rebalance";
+    RebalanceOrder, "order of a rebalance";
     PurgeOrder, "order to purge";
     Purged, "result of a purge";
     Part, "part of purged content";

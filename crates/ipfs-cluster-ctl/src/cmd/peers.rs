@@ -89,7 +89,8 @@ async fn list_with_releases(client: &Client) -> Result<(), Failure> {
 async fn rebalance(client: &Client, encoding: Encoding) -> Result<(), Failure> {
     let (mut report, mut printed) = (client.rebalance(false).await?, None::<Instant>);
     let bar = Progress::of_a_wait();
-    while report.running {
+    let mut seen = Instant::now();
+    while report.running && seen.elapsed() < SILENT_MAX {
         let text = format!(
             "{} of {} copies moved ({} of {})",
             report.pins_done,
@@ -104,7 +105,12 @@ async fn rebalance(client: &Client, encoding: Encoding) -> Result<(), Failure> {
             printed = Some(Instant::now());
         }
         tokio::time::sleep(POLL).await;
-        report = client.rebalance_progress().await?;
+        // While its peer is silent, or after its restart, the answer is about another rebalance.
+        let latest = client.rebalance_progress().await?;
+        if latest.started_at == report.started_at {
+            report = latest;
+            seen = Instant::now();
+        }
     }
     bar.done();
     report.show(encoding);

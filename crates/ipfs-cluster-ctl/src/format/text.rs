@@ -279,7 +279,7 @@ impl Text for Rebalance {
     fn text(&self) -> String {
         let mut out = String::new();
         if self.peers.is_empty() && self.started_at.is_none() {
-            return "No rebalance was started at this peer. `ipfs-cluster-ctl jobs` shows those of all.\n".into();
+            return "No rebalance was started at this peer, or at another one that answers.\n".into();
         }
         line!(out, "Copies to move: {}, {}", self.pins, human::bytes(self.bytes));
         if self.started_at.is_some() {

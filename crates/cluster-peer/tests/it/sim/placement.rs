@@ -447,7 +447,7 @@ fn copies_that_a_client_put_at_one_site_are_reported_and_moved_only_by_a_rebalan
 
 #[test]
 fn a_rebalance_is_stopped_at_any_member_and_counts_the_moves_that_it_has_begun() {
-    let cluster = two_sites();
+    let mut cluster = two_sites();
     (0..8).for_each(|item| cluster.pin_with(item, &[0, 1], PinOptions::default()));
     cluster.run(200);
     cluster.ask(0, |c| c.rebalance(RebalanceOrder::Start)).expect("started");
@@ -456,8 +456,10 @@ fn a_rebalance_is_stopped_at_any_member_and_counts_the_moves_that_it_has_begun()
     cluster.ask(1, |c| c.rebalance(RebalanceOrder::Stop)).expect("stopped");
     cluster.run(60);
 
-    let report = cluster.ask(0, |c| c.rebalance(RebalanceOrder::Report)).expect("a report");
+    let report = cluster.ask(2, |c| c.rebalance(RebalanceOrder::Report)).expect("a report");
     assert_eq!((report.running, report.pins_done + report.pins_late, spread(&cluster)), (false, 4, 4));
+    cluster.crash(0);
+    assert!(cluster.ask(1, |c| c.rebalance(RebalanceOrder::Stop)).is_err(), "nothing shows that none runs");
 }
 
 #[test]
