@@ -28,8 +28,8 @@ impl Saved {
         let entries = self.settings.lost_denials().entries().count();
         (entries > 0).then(|| {
             format!(
-                "the datastore has lost the denylist of the cluster, so {entries} entries count only because of {}, and only at \
-                 this peer: give them to `ipfs-cluster-ctl deny add` again, or to `deny rm` there",
+                "the datastore has lost the denylist of the cluster, so some of its entries ({entries}) count only at this \
+                 peer, because of {}: give them to `ipfs-cluster-ctl deny add` again, or to `deny rm` there",
                 self.path.display()
             )
         })
