@@ -54,6 +54,14 @@ pub fn page(store: &dyn DatastoreRead, after: Option<&Cid>, most: usize) -> Resu
     Ok(marks.collect())
 }
 
+/// Whether a copy has a mark.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn has_mark(store: &dyn DatastoreRead, cid: &Cid) -> Result<bool, StoreError> {
+    Ok(store.get(Table::Peer, &key(cid))?.is_some())
+}
+
 /// Whether a copy has a mark which says that it had more than its root.
 ///
 /// # Errors

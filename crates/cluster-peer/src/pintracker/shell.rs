@@ -30,6 +30,7 @@ use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
 use cluster_core::pinset::leaving::Release;
 use cluster_core::pinset::sharded::Whole;
 use cluster_core::pinset::share::Reach;
+use cluster_core::tracker::ended;
 use cluster_core::tracker::machine::{Aim, Config, Effect, Event, Failure, Kind, OpId, Tracker, read};
 use cluster_core::tracker::row::{Class, attention_key};
 use cluster_types::integrity::KEPT;
@@ -436,7 +437,7 @@ impl TrackerShell {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
             // true for most of their pins.
             let is_held = !matches!(self.parts.connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));
-            let is_held = is_held || self.has_lost_shard(&pin)?;
+            let is_held = is_held || self.has_lost_shard(&pin).await?;
             match if is_held { self.may_let_go(&pin) } else { Some(Release::Unpin) } {
                 Some(Release::Unpin) => {}
                 Some(Release::HandOver) => return Ok(()),
@@ -456,10 +457,11 @@ impl TrackerShell {
         }
     }
 
-    /// A Kubo finds the pin of a shard only through its node. So one that was whole here, and seems unpinned, is damaged.
-    fn has_lost_shard(&self, pin: &Pin) -> Result<bool, WorkError> {
-        let row = || blocking(|| read(&*self.parts.store, &pin.cid)).map_err(failure);
-        let is_lost = pin.kind == PinType::Shard && row()?.is_some_and(|row| row.has_counted());
+    /// A Kubo finds the pin of a shard only through its node. So one that was whole here, and has lost that, only seems unpinned.
+    async fn has_lost_shard(&self, pin: &Pin) -> Result<bool, WorkError> {
+        let is_lost = pin.kind == PinType::Shard
+            && blocking(|| ended::has_mark(&*self.parts.store, &pin.cid)).map_err(failure)?
+            && self.parts.connector.has_block(&pin.cid).await != Ok(true);
         if is_lost {
             self.integrity.note_damage(&[pin.cid], NOTICED);
         }

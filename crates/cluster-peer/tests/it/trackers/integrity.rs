@@ -154,6 +154,23 @@ async fn a_damaged_copy_that_was_moved_stays_until_the_others_confirm_theirs() {
 }
 
 #[tokio::test]
+async fn a_shard_whose_node_is_gone_is_not_handed_over_until_the_others_confirm_theirs() {
+    let (mut world, is_elsewhere) = holding(6).await;
+    world.others = answering(CopyState::Silent);
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    is_elsewhere.store(false, Ordering::SeqCst);
+    world.daemon.wipe();
+
+    // Unlike the others, it is no raw block.
+    let shard = Pin { kind: cluster_types::PinType::Shard, ..elsewhere(5) };
+    world.consensus.log_pin(shard).await.expect("moved");
+    pass(&world, 10).await;
+
+    assert_eq!(tracker.surplus().await.map(|surplus| surplus.pins), Ok(1));
+}
+
+#[tokio::test]
 async fn a_replaced_daemon_gets_its_pins_again() {
     for make in BOTH {
         let (world, _) = holding(3).await;
