@@ -75,13 +75,17 @@ pub(super) async fn note_if_open(job: &Job, rpc: &Rpc, backup: &Stored) -> Resul
     Ok(())
 }
 
-/// Not those of the backups: this cluster has its own, or it could not restore. Nor removals from the denylist, which it can have undone.
+/// Not those of the backups: this cluster has its own, or it could not restore. Nor what it has removed from its denylist, or those removals.
 fn missing_settings(saved: &Records, existing: &Records) -> RecordEdits {
     let is_wanted = |key: &str| key.strip_prefix(Settings::PREFIX).is_some_and(|path| path != SETTING);
     let missing = saved
         .iter()
         .filter(|(key, _)| is_wanted(key) && !key.starts_with(Denylist::REMOVED) && !existing.contains_key(*key));
-    missing.map(|(key, value)| (key.clone(), Some(value.clone()))).collect()
+    let is_removed = |key: &String| {
+        let entry = Denylist::of(&[(key.clone(), Vec::new())].into());
+        entry != entry.unknown_to(existing)
+    };
+    missing.filter(|(key, _)| !is_removed(key)).map(|(key, value)| (key.clone(), Some(value.clone()))).collect()
 }
 
 async fn missing_users(job: &Job, saved: Records, existing: &Records, order: &RestoreOrder) -> RecordEdits {

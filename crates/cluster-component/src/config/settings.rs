@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 const ADVICE: &str = "`ipfs-cluster-ctl config ls` lists the settings of the cluster, and `ipfs-cluster-service config set` \
@@ -34,8 +34,8 @@ pub struct Settings {
     records: watch::Sender<Arc<Records>>,
     /// By their paths.
     keys: Arc<Mutex<BTreeMap<String, Key>>>,
-    /// The copy of the denylist that the connector has found at its start. Not set if it obeys none.
-    saved_denylist: Arc<OnceLock<Denylist>>,
+    /// The entries of the connector's copy of the denylist that no record has known since the start. `None` if it obeys no list.
+    saved_denylist: Arc<Mutex<Option<Denylist>>>,
 }
 
 struct Key {
@@ -83,20 +83,22 @@ impl Settings {
     /// records do not know them.
     #[must_use]
     pub fn follow_denylist(&self, saved: Denylist) -> Live<Denylist> {
-        let saved = self.saved_denylist.get_or_init(|| saved).clone();
-        Live::new(self.records.clone(), Box::new(move |records| denylist_of(records, Some(&saved))))
+        *self.saved_denylist.lock() = Some(saved);
+        let saved = Arc::clone(&self.saved_denylist);
+        Live::new(self.records.clone(), Box::new(move |records| denylist_of(records, saved.lock().as_ref())))
     }
 
     /// The entries of the denylist that count only because of the saved copy.
     #[must_use]
     pub fn lost_denials(&self) -> Denylist {
-        self.saved_denylist.get().map(|saved| saved.unknown_to(&self.records.borrow())).unwrap_or_default()
+        let records = Arc::clone(&self.records.borrow());
+        self.saved_denylist.lock().as_ref().map(|saved| saved.unknown_to(&records)).unwrap_or_default()
     }
 
     /// The denylist of the cluster, and its hash.
     #[must_use]
     pub fn denylist(&self) -> (Denylist, String) {
-        let list = denylist_of(&self.records.borrow(), self.saved_denylist.get());
+        let list = denylist_of(&self.records.borrow(), self.saved_denylist.lock().as_ref());
         let hash = hex::encode(Sha256::digest(serde_json::json!(list).to_string()));
         (list, hash)
     }
@@ -113,6 +115,8 @@ impl Settings {
         self.records.send_if_modified(|known| {
             let has_changed = **known != records;
             if has_changed {
+                // By the former records, which a reader can still be using.
+                self.saved_denylist.lock().iter_mut().for_each(|saved| *saved = saved.unknown_to(known));
                 *known = Arc::new(records);
             }
             has_changed
@@ -160,7 +164,8 @@ impl Settings {
     #[must_use]
     pub fn used(&self) -> UsedValues {
         let used = self.list().into_iter().filter(|it| self.keys.lock()[&it.key].section.is_used);
-        let denylist = self.saved_denylist.get().map(|_| (Self::DENYLIST.to_owned(), self.denylist().1));
+        let obeys_denylist = self.saved_denylist.lock().is_some();
+        let denylist = obeys_denylist.then(|| (Self::DENYLIST.to_owned(), self.denylist().1));
         UsedValues { values: used.map(|it| (it.key, it.value.to_string())).chain(denylist).collect() }
     }
 
