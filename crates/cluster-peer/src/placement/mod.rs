@@ -30,7 +30,6 @@ use cluster_component::config::Live;
 use cluster_component::errors::StateError;
 use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
-use cluster_types::rebalance::Rebalance;
 use cluster_types::{PeerId, Pin, PinType, Placement};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -55,7 +54,7 @@ pub(crate) struct Planner {
     /// What new pins have taken since each peer reported its free space.
     assigned: Mutex<choice::Assigned>,
     /// The last plan to move copies to peers with more free space.
-    rebalance: Mutex<Rebalance>,
+    rebalance: Mutex<rebalance::Run>,
 }
 
 impl Planner {

@@ -16,6 +16,7 @@ use cluster_types::job::{Job, JobKind, JobState};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder, Rebalanced};
 use cluster_types::{Cid, GlobalPinInfo, PeerId};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,6 +39,9 @@ pub(crate) const REBALANCE_RUNS: &str = "a rebalance is already running: wait fo
 
 /// The statuses of the pins that some peer has pinned.
 pub(crate) type Pinned = PageStream<GlobalPinInfo, ClusterError>;
+
+/// The report of one rebalance. The last moves of one that was stopped can outlast the start of the next.
+pub(super) type Run = Arc<Mutex<Rebalance>>;
 
 /// A pin that is to be moved.
 struct Planned {
@@ -69,10 +73,10 @@ impl Planner {
     ) -> Result<Rebalance, ClusterError> {
         match order {
             RebalanceOrder::Report => {}
-            RebalanceOrder::Stop => self.rebalance.lock().running = false,
+            RebalanceOrder::Stop => self.rebalance.lock().lock().running = false,
             RebalanceOrder::DryRun => return Ok(self.plan_rebalance(pinned).await?.1),
             RebalanceOrder::Start => {
-                if self.rebalance.lock().running {
+                if self.rebalance.lock().lock().running {
                     return Err(ClusterError::Invalid(REBALANCE_RUNS.into()));
                 }
                 if let Some(problem) = self.roster.quorum().await?.problem() {
@@ -87,11 +91,12 @@ impl Planner {
                     job.pins_total = Some(report.pins);
                     job.bytes_total = Some(report.bytes);
                 });
-                *self.rebalance.lock() = report;
-                tasks.spawn_until_stopped("cluster-rebalance", Arc::clone(&self).move_copies(planned, job));
+                let run = Arc::new(Mutex::new(report));
+                *self.rebalance.lock() = Arc::clone(&run);
+                tasks.spawn_until_stopped("cluster-rebalance", Arc::clone(&self).move_copies(run, planned, job));
             }
         }
-        Ok(self.rebalance.lock().clone())
+        Ok(self.rebalance.lock().lock().clone())
     }
 
     async fn plan_rebalance(&self, mut pinned: Pinned) -> Result<(Vec<Planned>, Rebalance), ClusterError> {
@@ -126,11 +131,11 @@ impl Planner {
         Ok((planned, report))
     }
 
-    async fn move_copies(self: Arc<Self>, planned: Vec<Planned>, job: RunningJob) {
+    async fn move_copies(self: Arc<Self>, run: Run, planned: Vec<Planned>, job: RunningJob) {
         let this = Arc::clone(&self);
         let begun = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&begun);
-        let work = move |planned: Planned| Arc::clone(&this).move_and_report(planned, Arc::clone(&counted));
+        let counted = (Arc::clone(&run), Arc::clone(&begun));
+        let work = move |planned: Planned| Arc::clone(&this).move_and_report(planned, counted.clone());
         let moves = futures::stream::iter(planned).map(work).buffer_unordered(MOVES_AT_ONCE);
         let count = |job: &mut Job, (planned, is_moved): &(Planned, Option<bool>)| match is_moved {
             Some(true) => {
@@ -141,7 +146,7 @@ impl Planner {
             None => job.state = JobState::Cancelled,
         };
         job.watch(moves.map(Ok::<_, ClusterError>).boxed(), count).count().await;
-        let mut report = self.rebalance.lock();
+        let mut report = run.lock();
         report.running = false;
         // The moves that a cancellation has interrupted go on: their pins have the new holders.
         report.pins_late = begun.load(Ordering::Relaxed).saturating_sub(report.pins_done);
@@ -150,8 +155,12 @@ impl Planner {
     }
 
     /// Also returns whether the copy has moved. `None`: the rebalance was stopped before.
-    async fn move_and_report(self: Arc<Self>, planned: Planned, begun: Arc<AtomicU64>) -> (Planned, Option<bool>) {
-        if !self.rebalance.lock().running {
+    async fn move_and_report(
+        self: Arc<Self>,
+        planned: Planned,
+        (run, begun): (Run, Arc<AtomicU64>),
+    ) -> (Planned, Option<bool>) {
+        if !run.lock().running {
             return (planned, None);
         }
         let (copies, bytes) = planned.amount();
@@ -160,7 +169,7 @@ impl Planner {
             tracing::warn!(cid = %planned.cid, %error, "a copy could not be moved");
             false
         });
-        let mut report = self.rebalance.lock();
+        let mut report = run.lock();
         if is_moved {
             report.pins_done += copies;
             report.bytes_done += bytes;
