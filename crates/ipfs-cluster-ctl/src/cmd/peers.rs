@@ -24,8 +24,9 @@ const PRINTED_EVERY: Duration = Duration::from_secs(15);
 /// How long a peer can fail to report its progress before it counts as gone.
 const SILENT_MAX: Duration = Duration::from_secs(60);
 
-/// A peer leaves, and only then reports that it was drained. That report arrives within this time.
-pub(super) const REPORTED_WITHIN: Duration = Duration::from_secs(10);
+/// A peer leaves, and only then reports that it was drained. That report arrives within this time, also if it waits twice for a member
+/// that hangs.
+pub(super) const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure> {
     let Context { client, encoding, .. } = context;
