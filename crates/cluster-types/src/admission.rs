@@ -1,7 +1,7 @@
 //! How a peer becomes a trusted member.
 //!
 //! ```text
-//! trust/given/PEER   the peer was invited, or has invited another
+//! trust/given/PEER   the peer was invited, or has invited another. The value is a secret of the members
 //! trust/ended/PEER   it was removed since. No peer removes this record, so no merge brings the trust back
 //! ```
 
@@ -48,10 +48,16 @@ impl RecordedTrust {
         Self { given: below(GIVEN), ended: below(ENDED) }
     }
 
-    /// The edit that makes all members trust a peer.
+    /// The key of the record that makes all members trust a peer.
     #[must_use]
-    pub fn give(peer: PeerId) -> Edit {
-        Edit::Record(format!("{GIVEN}{peer}"), Some(vec![1]))
+    pub fn key_of(peer: PeerId) -> String {
+        format!("{GIVEN}{peer}")
+    }
+
+    /// The edit that writes it.
+    #[must_use]
+    pub fn give(peer: PeerId, secret: Vec<u8>) -> Edit {
+        Edit::Record(Self::key_of(peer), Some(secret))
     }
 
     /// The edit that ends that.
@@ -76,6 +82,8 @@ pub struct Standing {
     pub lacks_records: bool,
     /// Whether the peer that answers has joined by an invitation, or has invited another.
     pub is_invited: bool,
+    /// Shows that the peer that answers has the record of this one's trust, as only members do. 0: it has none.
+    pub proof: u64,
 }
 
 impl Standing {

@@ -82,7 +82,11 @@ impl Accounts for MainCluster {
         let mut standing = Standing::default();
         let trust = self.recorded_trust()?;
         standing.is_expelled = trust.ended.contains(&peer);
-        standing.is_invited = trust.given.contains(&self.parts.rpc.me());
+        // A peer that the members refuse cannot speak for them.
+        if self.pin_log.check_trusted().is_ok() {
+            standing.is_invited = trust.given.contains(&self.parts.rpc.me());
+            standing.proof = self.proof_for(peer, self.parts.rpc.me()).unwrap_or_default();
+        }
         standing.is_untrusted = standing.is_expelled || !self.parts.consensus.trusts(&peer);
         standing.has_users = self.has(Fact::Record(HAS_USERS.into())).await?;
         Ok(standing)

@@ -12,6 +12,7 @@ use cluster_types::access::Actor;
 use cluster_types::account::{self, Records};
 use cluster_types::admission::RecordedTrust;
 use parking_lot::MutexGuard;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,7 +60,10 @@ impl Invitations for MainCluster {
             self.expected_guests().insert(guest, expected);
             return Err(refusal);
         }
-        self.pin_log.log_asked_records([self.parts.rpc.me(), peer].map(RecordedTrust::give).into()).await?;
+        // Only the guest and its inviter know its ID. A secret stays as it is, because a member that is down has it.
+        let given = self.recorded_trust()?.given;
+        let new = [self.parts.rpc.me()].into_iter().filter(|me| !given.contains(me)).chain([peer]);
+        self.pin_log.log_asked_records(new.map(|peer| RecordedTrust::give(peer, guest.to_bytes())).collect()).await?;
         tracing::info!(%peer, "an invitation was used");
         self.exchange_changes().await.map(|()| true)
     }
@@ -68,6 +72,14 @@ impl Invitations for MainCluster {
 impl MainCluster {
     pub(super) fn recorded_trust(&self) -> Result<RecordedTrust, ClusterError> {
         Ok(RecordedTrust::of(&blocking(|| self.state.records(RecordedTrust::PREFIX))?))
+    }
+
+    /// The [proof](cluster_types::admission::Standing::proof) that a member gives to a peer.
+    pub(super) fn proof_for(&self, peer: PeerId, member: PeerId) -> Option<u64> {
+        let secret = blocking(|| self.state.record(&RecordedTrust::key_of(peer))).ok()??;
+        let digest = Sha256::new().chain_update(member.to_bytes()).chain_update(&secret).finalize();
+        // The records of earlier builds have one byte.
+        digest.first_chunk().map(|front| u64::from_be_bytes(*front)).filter(|_| secret.len() > 1)
     }
 
     pub(super) fn refuse_if_expelled(&self, peer: &PeerId) -> Result<(), ClusterError> {

@@ -19,6 +19,7 @@ impl Component for MainCluster {
         loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
         self.start_loading_settings(tasks);
+        tasks.spawn_until_stopped("cluster-standing", Arc::clone(&self).watch_standing());
         if let Err(error) = former::note_start(&*self.parts.store, self.parts.clock.now().wall) {
             tracing::warn!(%error, "cannot note since when this peer has its pinset");
         }

@@ -168,6 +168,8 @@ pub struct MainCluster {
     guests: Mutex<BTreeMap<PeerId, invitations::Expected>>,
     barrier: barrier::Barrier,
     inquiry: tokio::sync::Mutex<standing::Inquiry>,
+    /// Its last result, unless clients must wait for the next one.
+    settled_standing: Mutex<Option<cluster_types::admission::Standing>>,
     parts: Parts,
     state: Arc<dyn StateRead>,
     alerts: Mutex<VecDeque<Alert>>,
@@ -267,6 +269,7 @@ impl MainCluster {
             guests: Mutex::default(),
             barrier: Default::default(),
             inquiry: Default::default(),
+            settled_standing: Mutex::default(),
             config,
             parts,
             state,

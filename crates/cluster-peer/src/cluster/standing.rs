@@ -4,11 +4,14 @@
 //! Trust need not be mutual, and a member can have missed an invitation. So only the refusal of a *sponsor* counts: a member through
 //! which this peer joins, one that has users which this peer has never got, one that knows of its removal, or one of a majority that refuses.
 //! For an invited peer, two are enough. The members are asked again whenever none of those that have accepted this peer is connected.
+//!
+//! While a member is away, it can have invited peers that this one does not trust. Their word counts if they prove that they have the
+//! records. Otherwise it counts only for a peer with users that has reached no member since its start.
 
 use super::readiness::{ASKED_MAX, peers_in};
 use super::{MainCluster, Parts};
 use cluster_component::component::{CatchUp, Leadership};
-use cluster_component::ports::in_time;
+use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Accounts, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_types::account::HAS_USERS;
@@ -17,6 +20,7 @@ use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What a peer says that its sponsors do not trust.
@@ -35,6 +39,9 @@ const LED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The pause before a member is asked again that is down, or does not trust this peer.
 const ASKED_EVERY: Duration = Duration::from_secs(5);
+
+/// How often a peer that has its records looks whether a member still accepts it.
+const WATCHED_EVERY: Duration = Duration::from_secs(1);
 
 /// What the members have answered since the start.
 #[derive(Default)]
@@ -76,24 +83,41 @@ enum Reply {
 }
 
 impl MainCluster {
+    /// Waits for the members only while this peer can lack records from before its start.
     pub(super) async fn check_standing(&self, addresses: &[Multiaddr]) -> Standing {
+        let settled = *self.settled_standing.lock();
+        let mut standing = match settled {
+            Some(standing) => standing,
+            None => self.inquire(addresses).await,
+        };
+        if self.parts.consensus.missed_removal().is_some() {
+            (standing.is_untrusted, standing.is_expelled) = (true, true);
+        }
+        standing
+    }
+
+    /// Keeps a settled standing up to date, for as long as it is polled.
+    pub(super) async fn watch_standing(self: Arc<Self>) {
+        while self.parts.consensus.leadership() == Leadership::EveryPeer {
+            sleep(&*self.parts.clock, WATCHED_EVERY).await;
+            if self.settled_standing.lock().is_some() {
+                self.inquire(&[]).await;
+            }
+        }
+    }
+
+    async fn inquire(&self, addresses: &[Multiaddr]) -> Standing {
         let asked_at = self.parts.clock.now().mono;
         let mut inquiry = self.inquiry.lock().await;
-        let leadership = self.parts.consensus.leadership();
-        let is_in_doubt = || inquiry.standing.is_untrusted || !self.is_accepted(&inquiry);
-        let is_open = inquiry.is_starting() || leadership == Leadership::EveryPeer && is_in_doubt();
-        if is_open && inquiry.answered_at <= asked_at && !self.config.follower_mode {
-            match leadership {
+        if inquiry.answered_at <= asked_at && !self.config.follower_mode {
+            match self.parts.consensus.leadership() {
                 Leadership::EveryPeer => self.ask_members(&mut inquiry, addresses).await,
                 _ => self.ask_leader(&mut inquiry).await,
             }
             inquiry.answered_at = self.parts.clock.now().mono;
         }
-        let mut standing = inquiry.standing;
-        if self.parts.consensus.missed_removal().is_some() {
-            (standing.is_untrusted, standing.is_expelled) = (true, true);
-        }
-        standing
+        *self.settled_standing.lock() = (!inquiry.is_starting()).then_some(inquiry.standing);
+        inquiry.standing
     }
 
     /// Whether a member is connected that has taken this peer for one. It passes its changes on.
@@ -133,6 +157,9 @@ impl MainCluster {
             inquiry.due_at.retain(|peer, _| connected.contains(peer));
             asked.retain(|peer| connected.contains(peer) && inquiry.due_at.get(peer).is_none_or(|due| *due <= now()));
         }
+        if !is_starting && !inquiry.standing.is_untrusted && self.is_accepted(inquiry) {
+            asked.clear();
+        }
         let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
         inquiry.standing.lacks_records =
             is_starting && replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
@@ -153,10 +180,10 @@ impl MainCluster {
             }
             inquiry.note(peer, &reply, sponsors.contains(&peer), now());
         }
-        let later = if does_any_trust { Vec::new() } else { self.ask_later_members(inquiry, &trust).await };
+        let believes_all = has_users && inquiry.received.is_empty();
+        let later = self.ask_later_members(inquiry, &trust, believes_all).await;
         // Their records cannot be taken, but those here are outdated.
-        inquiry.standing.lacks_records |=
-            has_users && inquiry.received.is_empty() && later.iter().any(|said| said.has_users && !said.is_untrusted);
+        inquiry.standing.lacks_records |= !does_any_trust && later.iter().any(|said| !said.is_untrusted);
         inquiry.standing.is_expelled = inquiry.is_expelled || later.iter().any(|said| said.is_expelled);
         // One member that trusts this peer passes its changes on.
         let is_trusted = !inquiry.is_expelled
@@ -178,8 +205,16 @@ impl MainCluster {
     }
 
     /// What the connected peers say whose invitations this one can have missed.
-    async fn ask_later_members(&self, inquiry: &mut Inquiry, trust: &RecordedTrust) -> Vec<Standing> {
+    async fn ask_later_members(
+        &self,
+        inquiry: &mut Inquiry,
+        trust: &RecordedTrust,
+        believes_all: bool,
+    ) -> Vec<Standing> {
         let Parts { network, consensus, clock, rpc, .. } = &self.parts;
+        if !believes_all && !inquiry.standing.is_invited {
+            return Vec::new();
+        }
         let connected = network.connected();
         // Only a member that is away can have invited one unnoticed.
         let members = self.roster.voters().await.unwrap_or_default();
@@ -203,8 +238,11 @@ impl MainCluster {
         let new = connected.iter().filter(|peer| is_stranger(peer) && !inquiry.strangers.contains_key(peer));
         let new = Vec::from_iter(new.copied().take(ASKED_MAX));
         inquiry.strangers.extend(join_all(new.into_iter().map(ask)).await);
-        let said = |it: &Stranger| if let Stranger::Candidate { said, .. } = it { Some(*said) } else { None };
-        inquiry.strangers.values().filter_map(said).collect()
+        let believed = |(peer, stranger): (&PeerId, &Stranger)| {
+            let Stranger::Candidate { said, .. } = stranger else { return None };
+            (believes_all && said.has_users || self.proof_for(rpc.me(), *peer) == Some(said.proof)).then_some(*said)
+        };
+        inquiry.strangers.iter().filter_map(believed).collect()
     }
 
     async fn find_sponsors(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) -> BTreeSet<PeerId> {

@@ -223,6 +223,47 @@ fn a_removed_peer_that_reaches_only_its_successor_takes_no_pin() {
 }
 
 #[test]
+fn two_removed_peers_do_not_vouch_for_each_other_against_their_successor() {
+    let mut cluster = strict(1);
+    assert!([1, 2].into_iter().all(|number| admits(&cluster, 0, invite(&cluster, 0), number)));
+    cluster.run(60);
+    (1..3).for_each(|number| cluster.crash(number));
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 3));
+    for number in [1, 2] {
+        cluster.ask(0, move |c| async move { c.peer_remove(name_of(number)).await }).expect("removed");
+    }
+    cluster.run(60);
+    cluster.crash(0);
+
+    (1..3).for_each(|number| cluster.change(number, Peer::start));
+    cluster.run(10);
+
+    assert!(!takes_pin(&cluster, 2));
+}
+
+#[test]
+fn a_running_peer_is_cut_off_while_it_reaches_only_a_later_member() {
+    let mut cluster = strict(1);
+    let is_cut_off =
+        |cluster: &Cluster| cluster.ask(2, |c| async move { c.await_records(Vec::new()).await }).is_cut_off();
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.run(60);
+    assert!(!is_cut_off(&cluster));
+    cluster.net.partition(&[&[name_of(0), name_of(1), name_of(3)], &[name_of(2)]]);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 3));
+    cluster.run(60);
+
+    (0..2).for_each(|number| cluster.crash(number));
+    cluster.net.heal();
+    cluster.run(60);
+    assert!(is_cut_off(&cluster));
+
+    cluster.change(0, Peer::start);
+    cluster.run(60);
+    assert!(!is_cut_off(&cluster));
+}
+
+#[test]
 fn a_peer_whose_invitation_was_lost_with_its_maker_takes_no_pin_until_it_is_invited_again() {
     let mut cluster = strict(1);
     assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
