@@ -288,19 +288,20 @@ impl Repository {
         shard: &Cid,
         watcher: &RefCell<&mut dyn Watcher>,
     ) -> Result<u64, Trouble> {
-        let data = source.block(shard).await.map_err(Trouble::There)?;
-        self.node.put(shard, data.clone()).map_err(Trouble::Here)?;
-        let invalid = |error: LinksError| Trouble::Here(ConnectorError::Invalid(error.to_string()));
-        let links = dag::shard::links(&dag::Block { cid: **shard, data }).map_err(invalid)?;
+        let mut walk = dag::links::Walk::to_depth(**shard, Some(1));
         let mut bytes = 0;
-        for cid in links.into_iter().map(Cid) {
-            if self.node.check(&[IpfsPin { cid, status: IpfsPinStatus::Direct }]).is_ok() {
+        while let Some(cid) = walk.next().map(Cid) {
+            if !walk.needs_links(&cid) && self.node.check(&[IpfsPin { cid, status: IpfsPinStatus::Direct }]).is_ok() {
                 continue;
             }
             let data = source.block(&cid).await.map_err(Trouble::There)?;
-            bytes += data.len() as u64;
-            watcher.borrow_mut().read(data.len() as u64);
-            self.node.put(&cid, data).map_err(Trouble::Here)?;
+            if cid != *shard {
+                bytes += data.len() as u64;
+                watcher.borrow_mut().read(data.len() as u64);
+            }
+            self.node.put(&cid, data.clone()).map_err(Trouble::Here)?;
+            let invalid = |error: LinksError| Trouble::Here(ConnectorError::Invalid(error.to_string()));
+            walk.supply(&cid, &data).map_err(invalid)?;
         }
         Ok(bytes)
     }

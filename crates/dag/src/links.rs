@@ -2,7 +2,7 @@
 
 use crate::inlined::Target;
 use crate::transfer::{Scope, Want};
-use crate::{DAG_PB, RAW};
+use crate::{DAG_PB, RAW, shard};
 use bytes::Bytes;
 use cid::Cid;
 use ipld_core::codec::Links;
@@ -131,6 +131,8 @@ struct Levels {
     below: HashMap<u128, u32>,
     /// The latest blocks of the last level.
     last: Seen,
+    /// The links of each node that [can be indirect](shard::can_be_indirect), by the first of them.
+    undecided: HashMap<u128, Vec<Cid>>,
 }
 
 impl Levels {
@@ -196,10 +198,13 @@ impl Walk {
 
     /// Starts a walk that follows only `depth` levels of links. 0 means the root alone, and `None` means [all
     /// levels](Self::new). It takes 20 to 60 bytes of memory for each block above the last level.
+    ///
+    /// An [indirect](shard::can_be_indirect) node above the last level does not count as one, because the reference gives such a
+    /// shard the same depth as any other.
     #[must_use]
     pub fn to_depth(root: Cid, depth: Option<u32>) -> Self {
         let Some(depth) = depth else { return Self::new(root) };
-        let levels = Levels { below: HashMap::from([(short(&root), depth)]), last: Seen::default() };
+        let levels = Levels { below: HashMap::from([(short(&root), depth)]), ..Levels::default() };
         Self { levels: Some(Box::new(levels)), ..Self::with_duplicates(root) }
     }
 
@@ -258,7 +263,19 @@ impl Walk {
     /// Whether the walk follows the links of a block that it has returned.
     #[must_use]
     pub fn needs_links(&self, cid: &Cid) -> bool {
-        cid.codec() != RAW && self.levels_below(cid) != Some(0)
+        let decides = || self.levels.as_ref().is_some_and(|levels| levels.undecided.contains_key(&short(cid)));
+        cid.codec() != RAW && (self.levels_below(cid) != Some(0) || decides())
+    }
+
+    /// If this block shows that its parent is indirect, it and the other children get a further level.
+    fn decide(&mut self, cid: &Cid, links: &[Cid]) {
+        let Some(levels) = &mut self.levels else { return };
+        let Some(nodes) = levels.undecided.remove(&short(cid)).filter(|_| shard::is_full(links)) else { return };
+        for node in nodes.into_iter().rev() {
+            if levels.is_higher(&node, 1) && node != *cid && !self.waiting.contains(&node) {
+                self.waiting.push(node);
+            }
+        }
     }
 
     /// As [`supply`](Self::supply), for a caller that knows the links of the block, such as from an index.
@@ -266,6 +283,7 @@ impl Walk {
     /// # Errors
     /// When too many links wait to be followed. The walk can continue without those of this block.
     pub fn supply_links(&mut self, cid: &Cid, links: Vec<Cid>) -> Result<(), LinksError> {
+        self.decide(cid, &links);
         if links.is_empty() || !self.needs_links(cid) {
             return Ok(());
         }
@@ -273,6 +291,11 @@ impl Walk {
             return Ok(());
         }
         let levels_below = self.levels_below(cid);
+        if let Some(levels) = self.levels.as_mut().filter(|_| levels_below == Some(1))
+            && shard::can_be_indirect(cid, &links)
+        {
+            levels.undecided.insert(short(&links[0]), links.clone());
+        }
         let waiting_before = self.waiting.len();
         // In reverse order, so that the first link is followed first.
         for link in links.into_iter().rev() {
@@ -302,6 +325,28 @@ mod tests {
         let link = |cid: &Cid| Link { cid: *cid, name: String::new(), tsize: 0 };
         let data = Node { links: links.iter().map(link).collect(), data: Bytes::new() }.encode();
         (Naming::default().cid(DAG_PB, &data), data)
+    }
+
+    #[test]
+    fn a_shard_of_the_reference_has_the_blocks_below_its_indirect_nodes() {
+        let leaf = |number: usize| Naming { version_1: true, ..Naming::default() }.cid(RAW, &number.to_le_bytes());
+        for (first, blocks) in [(shard::LINKS_MAX, shard::LINKS_MAX + 5), (shard::LINKS_MAX - 1, 3)] {
+            let leaves = Vec::from_iter((0..first + 2).map(leaf));
+            let nodes = [&leaves[..first], &leaves[first..]].map(shard::node);
+            let root = shard::node(&nodes.each_ref().map(|node| node.cid));
+            let data = HashMap::<_, _>::from_iter(nodes.iter().chain([&root]).map(|it| (it.cid, it.data.clone())));
+            let mut walk = Walk::to_depth(root.cid, Some(1));
+            let mut visited = HashSet::new();
+
+            // As a caller that reads several blocks at a time, and gets the last one first.
+            while let step @ [_, ..] = &Vec::from_iter(std::iter::from_fn(|| walk.next()))[..] {
+                visited.extend(step.iter().copied());
+                let stored = step.iter().rev().filter_map(|cid| Some((cid, data.get(cid)?)));
+                stored.for_each(|(cid, data)| walk.supply(cid, data).expect("a node"));
+            }
+
+            assert_eq!(visited.len(), blocks);
+        }
     }
 
     /// There are more leaves than the walk remembers. All of them are below two nodes, which have a common parent.

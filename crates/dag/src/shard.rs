@@ -12,6 +12,19 @@ use std::collections::BTreeMap;
 /// The maximum number of links of a node, which then has about 270 KiB. As in the reference: `MaxLinks`.
 pub const LINKS_MAX: usize = 5_984;
 
+/// Whether a node with these links can be *indirect*. For more than [`LINKS_MAX`] blocks, the reference writes several nodes, and
+/// one that links to them. That is so if the first of them [is full](is_full).
+#[must_use]
+pub fn can_be_indirect(node: &Cid, links: &[Cid]) -> bool {
+    links.len() > 1 && links.iter().chain([node]).all(|cid| cid.codec() == DAG_CBOR)
+}
+
+/// Whether a node with these links has no room for more.
+#[must_use]
+pub fn is_full(links: &[Cid]) -> bool {
+    links.len() == LINKS_MAX
+}
+
 /// Makes a node that links to these blocks.
 #[must_use]
 pub fn node(links: &[Cid]) -> Block {

@@ -363,13 +363,12 @@ impl Kept<'_> {
         Ok(())
     }
 
-    fn note_missing(&mut self, below: Root, cid: Cid) -> Result<(), BlockError> {
-        let (Root::Pinned(root, depth) | Root::Wanted(root, depth)) = below else { return Ok(()) };
+    /// `is_deepest`: its links do not belong to the pin, as those of the blocks of a shard.
+    fn note_missing(&mut self, below: Root, cid: Cid, is_deepest: bool) -> Result<(), BlockError> {
+        let (Root::Pinned(root, _) | Root::Wanted(root, _)) = below else { return Ok(()) };
         let (row, is_pinned) = (self.store.row(cid.hash())?, matches!(below, Root::Pinned(..)));
         self.live.lacks_row |= row.is_none();
-        // The links of the blocks of a shard do not belong to it.
-        let is_deepest = depth == Some(1) && cid != root;
-        if is_deepest || cid.codec() == dag::RAW || row.is_some_and(|row| is_leaf(&cid, row)) {
+        if is_deepest && cid != root || cid.codec() == dag::RAW || row.is_some_and(|row| is_leaf(&cid, row)) {
             self.damaged.extend(is_pinned.then_some(root));
         } else if is_pinned || row.is_some() {
             self.incomplete.entry(root).or_insert(cid);
@@ -385,7 +384,7 @@ impl Kept<'_> {
                 _ => self.store.get(&cid)?,
             };
             let Some(data) = data else {
-                self.note_missing(root, cid)?;
+                self.note_missing(root, cid, !walk.needs_links(&cid))?;
                 continue;
             };
             match walk.supply(&cid, &data) {

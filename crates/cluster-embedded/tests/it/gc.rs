@@ -559,3 +559,32 @@ async fn content_that_a_running_collection_takes_does_not_outlive_it() {
 
     assert_eq!(tokio::join!(made.node.repo_gc(), ask).1, Ok(false));
 }
+
+#[tokio::test]
+async fn a_shard_of_the_reference_keeps_the_blocks_below_its_indirect_nodes() {
+    let made = node();
+    let naming = dag::hash::Naming { version_1: true, ..Default::default() };
+    let leaf = |number: usize| {
+        let data = number.to_le_bytes().to_vec();
+        dag::Block { cid: naming.cid(dag::RAW, &data), data: data.into() }
+    };
+    let mut blocks = Vec::from_iter((0..dag::shard::LINKS_MAX + 2).map(leaf));
+    let node_of = |blocks: &[dag::Block]| dag::shard::node(&Vec::from_iter(blocks.iter().map(|block| block.cid)));
+    let nodes = Vec::from_iter(blocks.chunks(dag::shard::LINKS_MAX).map(node_of));
+    let shard = node_of(&nodes);
+    let pin = cluster_types::Pin { max_depth: 1, ..recursive(Cid(shard.cid)) };
+    blocks.extend(nodes.into_iter().chain([shard]));
+    put(
+        &made.node,
+        &Vec::from_iter(
+            blocks.iter().map(|it| cluster_component::ports::Block::verified(Cid(it.cid), it.data.clone())),
+        ),
+    )
+    .await;
+    made.node.pin(&pin, None).await.expect("pinned");
+
+    assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
+
+    let verified = made.node.verify(&pin, None).await.expect("read").expect("checked");
+    assert_eq!((verified.blocks, verified.damaged), (blocks.len() as u64, 0));
+}

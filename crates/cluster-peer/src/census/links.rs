@@ -235,7 +235,10 @@ impl SharedWalk {
         if links.is_empty() || parent.depth == Some(0) || !self.followed.insert(parent.visit()) {
             return;
         }
-        let depth = parent.depth.map(|depth| depth - 1);
+        // To keep too much does no harm.
+        let is_a_level = parent.depth != Some(1)
+            || !dag::shard::can_be_indirect(&parent.cid, &Vec::from_iter(links.iter().map(|link| **link)));
+        let depth = parent.depth.map(|depth| depth - u32::from(is_a_level));
         let below = |cid| Needed { cid, lacks_parent: !is_here, depth, ..parent };
         self.waiting.extend(BTreeSet::from_iter(links).into_iter().map(below));
     }
