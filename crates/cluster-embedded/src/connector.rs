@@ -134,6 +134,7 @@ impl Embedded {
         let shared = shared::Shared::new(&parts.settings, &parts.folder);
         let denied = Arc::new(Denylists::open(parts.denylists).map_err(failed)?.with(shared));
         let store = open_blocks(&config, &parts.folder, &parts.store, Accept::Own).map_err(failed)?;
+        crate::files::saved::reconcile(&parts.folder, &*parts.store).map_err(|e| failed(e.to_string()))?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
@@ -147,6 +148,7 @@ impl Embedded {
             datastore,
             wanted: parts.wanted,
             editing: Arc::default(),
+            files_damage: Mutex::default(),
             removing: Arc::default(),
             looking: Arc::default(),
             reports: Default::default(),
@@ -588,6 +590,7 @@ impl IpfsConnector for Embedded {
             ));
         }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
+        warnings.extend(self.node.files_warning());
         warnings.extend(self.node.own.denied.warnings());
         if let Some(host) = &self.node.sources.outside
             && host.announces_late().await.map_err(ConnectorError::Unavailable)?

@@ -47,6 +47,7 @@ pub(crate) struct Own {
     pub(crate) wanted: Option<Wanted>,
     /// Held while the mutable file system is changed.
     pub(crate) editing: Arc<tokio::sync::Mutex<crate::files::lineage::Run>>,
+    pub(crate) files_damage: parking_lot::Mutex<crate::files::damage::FilesDamage>,
     /// Held while blocks are removed. Callers wait for it here, where they take no thread.
     pub(crate) removing: Arc<tokio::sync::RwLock<()>>,
     /// Held while a report looks at the disks.

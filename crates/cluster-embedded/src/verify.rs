@@ -192,7 +192,8 @@ impl Node {
         loop {
             let begun = self.clock.now().mono;
             let look = |node: &Self| {
-                node.store.try_segments().and(node.store.check_segments()).and(node.store.retry_unindexed())
+                let store = &node.store;
+                store.try_segments().and(store.check_segments()).and(store.retry_unindexed()).and(node.trace_files())
             };
             let looked = self.blocking(look).await;
             if let Err(error) = looked.and(self.trace().await) {

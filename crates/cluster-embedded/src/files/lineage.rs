@@ -9,7 +9,7 @@ use crate::store::BlockError;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 
-const ROW: &[u8] = b"exported-roots";
+pub(super) const ROW: &[u8] = b"exported-roots";
 
 /// The most lines in the row. The only effect of forgetting one is that backups keep its root.
 const LINES_MAX: usize = 1_000;
@@ -51,10 +51,31 @@ pub(super) fn states(store: &dyn Datastore, root: Option<Cid>) -> Result<Vec<Str
     Ok(lines)
 }
 
+/// Whether the state of these lines is later than another one, and has come from it.
+pub(super) fn has_come_from(lines: &str, state: &str) -> bool {
+    let parse =
+        |line: &str| line.split_once('-').and_then(|(run, count)| Some((run.to_owned(), count.parse::<u64>().ok()?)));
+    let includes = |line: &str| {
+        line == state
+            || parse(line).zip(parse(state)).is_some_and(|(last, state)| last.0 == state.0 && last.1 > state.1)
+    };
+    lines.lines().next() != Some(state) && lines.lines().any(includes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use cluster_datastore::MemoryStore;
+
+    #[test]
+    fn a_state_has_come_from_the_earlier_ones_of_its_runs() {
+        let states = ["b-2", "b-1", "b-3", "a-5", "a-6", "c-1", "root"];
+
+        assert_eq!(
+            states.map(|state| has_come_from("b-2\na-5\nroot", state)),
+            [false, true, false, true, false, false, true]
+        );
+    }
 
     #[test]
     fn the_row_has_the_last_state_of_each_run() {

@@ -3,8 +3,10 @@
 //! A change writes the directories on its path again, from the bottom up, and then replaces the root. So a reader, and
 //! a start after a crash, see the tree before or after the change, and never a part of it.
 
+pub(crate) mod damage;
 mod directory;
 pub(crate) mod lineage;
+pub(crate) mod saved;
 mod write;
 
 use self::directory::{Directory, Place, naming, with_attributes};
@@ -184,7 +186,8 @@ impl Node {
             turn.note_change(datastore, stored_root(datastore)?, &mut batch)?;
             batch.put(Table::BlockMeta, ROOT.to_vec(), root.to_bytes());
             datastore.write(batch)?;
-            datastore.sync().map_err(BlockError::from)
+            datastore.sync()?;
+            saved::save(&node.own.folder, datastore).map_err(BlockError::from)
         });
         commit.await
     }

@@ -312,7 +312,7 @@ async fn until_all_are_back(made: &Made) {
 }
 
 /// Runs the node until a condition holds.
-async fn until(made: &Made, holds: impl AsyncFn() -> bool) {
+pub(crate) async fn until(made: &Made, holds: impl AsyncFn() -> bool) {
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
     let are_back = async {

@@ -1,10 +1,15 @@
-//! The mutable file system, when a caller gives up in the middle of a change.
+//! The mutable file system, when a caller gives up in the middle of a change, and after losses.
 
+use crate::disks::until;
+use crate::support::{Made, node, reopen};
+use cluster_component::component::IpfsConnector;
 use cluster_component::ipfs_node::{CidForm, Edit, FileAttributes};
 use cluster_component::tasks::Spawn;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig, Parts};
 use cluster_testkit::ManualClock;
+use cluster_types::Cid;
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Table};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex};
@@ -69,4 +74,45 @@ async fn an_abandoned_change_does_not_undo_a_later_one() {
             return assert!(steps > 1, "the change has not used the disk");
         }
     }
+}
+
+async fn make_directory(made: &Made, name: &str) -> Cid {
+    let node = made.node.content().node().expect("a node");
+    let edit = Edit::MakeDirectory { parents: false, form: CidForm::default(), attributes: FileAttributes::default() };
+    node.edit(vec![name.to_owned()], edit).await.expect("made");
+    node.root().await.expect("a root")
+}
+
+#[tokio::test]
+async fn the_files_outlive_a_lost_or_older_datastore() {
+    for is_lost in [true, false] {
+        let made = node();
+        make_directory(&made, "a").await;
+        let mut older = Batch::new();
+        for key in [&b"files"[..], b"exported-roots"] {
+            older.put(
+                Table::BlockMeta,
+                key.to_vec(),
+                made.store.get(Table::BlockMeta, key).expect("read").expect("a row"),
+            );
+        }
+        let root = make_directory(&made, "b").await;
+        made.store.write(older).and_then(|()| made.store.sync()).expect("written");
+        drop(made.node);
+
+        let again = reopen(made.folder, if is_lost { MemoryStore::new() } else { made.store.crash() });
+
+        assert_eq!(again.node.content().node().expect("a node").root().await, Ok(root), "{is_lost}");
+    }
+}
+
+#[tokio::test]
+async fn damage_in_the_files_is_a_warning() {
+    let made = node();
+    make_directory(&made, "a").await;
+    let segments = std::fs::read_dir(made.folder.path().join("segments")).expect("listed");
+    segments.for_each(|entry| std::fs::remove_file(entry.expect("a file").path()).expect("removed"));
+
+    until(&made, async || made.node.warnings().await.expect("listed").concat().contains("file system is damaged"))
+        .await;
 }
