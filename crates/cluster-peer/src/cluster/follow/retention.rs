@@ -54,8 +54,9 @@ impl MainCluster {
             }
         }
         // Versions have blocks in common. A peer that holds only one that goes can have the last good copy of these.
-        for pin in staying {
-            let is_needed = |(old, _): &(Pin, Followed)| follow::has_other_holder(old, pin);
+        // The latest one replaces them all, and its copies can be as old as those of an earlier pin.
+        for (at, pin) in staying.into_iter().enumerate() {
+            let is_needed = |(old, _): &(Pin, Followed)| at == 0 || follow::has_other_holder(old, pin);
             let take = |question, asked| self.census.take(question, asked);
             if going.iter().any(is_needed) && !self.sharding.forms().has_copies(pin.clone(), take).await? {
                 going.retain(|version| !is_needed(version));
