@@ -8,7 +8,8 @@ use crate::failure::Failure;
 use crate::format::{Progress, Show};
 use cluster_client::upload::{Take, entries_of, entry_of_url};
 use cluster_client::{Client, Entry, EntryKind, Upload};
-use cluster_types::{AddFormat, AddLayout, AddParams, Added, PinType};
+use cluster_types::copies::CopyState;
+use cluster_types::{AddFormat, AddLayout, AddParams, Added, Cid, PinInfoShort, PinType};
 use futures::StreamExt;
 use std::collections::{HashSet, VecDeque};
 use std::io::IsTerminal;
@@ -105,7 +106,27 @@ async fn wait_for(client: &Client, context: &Context, args: &Add, last: &Added) 
     let pin = client.allocation(&cid).await;
     let limit = pin.map_or(args.options.replication_min, |pin| pin.options.replication_factor_min);
     let kind = if args.shard { PinType::Meta } else { PinType::Data };
-    wait(context, cid, kind, Goal::Pinned, i64::from(limit), args.wait_timeout).await.map(drop)
+    let pinned = async || wait(context, cid, kind, Goal::Pinned, i64::from(limit), args.wait_timeout).await.map(drop);
+    // The first attempt can have begun before the upload.
+    for _ in 0..2 {
+        match pinned().await {
+            Err(failure) if !matches!(failure, Failure::Timeout) && await_repair(client, &cid).await => {}
+            ended => return ended,
+        }
+    }
+    pinned().await
+}
+
+/// An upload heals a damaged copy, but that keeps its error until its repair has ended. Returns whether there was one.
+async fn await_repair(client: &Client, cid: &Cid) -> bool {
+    let is_damaged = |peer: &PinInfoShort| matches!(CopyState::of(peer.status, &peer.error), CopyState::Damaged(_));
+    if !client.status(cid, false).await.is_ok_and(|info| info.peer_map.values().any(is_damaged)) {
+        return false;
+    }
+    // A check waits for one attempt.
+    let Ok(checks) = client.verify(Some(cid)).await else { return false };
+    checks.count().await;
+    true
 }
 
 fn entries(args: &Add) -> Result<Vec<Entry>, Failure> {
