@@ -295,8 +295,10 @@ impl BackupComponent {
                 Ok(())
             }
             Task::Ordered(BackupOrder::Create, options) => {
+                // It does not accept a restore that begins later.
+                let restore = history.read().await?.restore();
                 self.create(job, config, history, *options).await?;
-                history.set_restore(None).await
+                if history.read().await?.restore() == restore { history.set_restore(None).await } else { Ok(()) }
             }
             Task::ScheduledBackup => self.create(job, config, history, BackupOptions::default()).await,
             Task::Ordered(BackupOrder::Verify, _) => verify::run(job, history, None).await,

@@ -137,7 +137,12 @@ pub(crate) async fn run(
     ] {
         files.extend(upload(job, &id, kind, lines).await?);
     }
-    if let Err(error) = retired::check(&job.bucket, &this.catalog.needed()).await {
+    let mut checked = retired::check(&job.bucket, &this.catalog.needed()).await;
+    // Another first backup can have given the location its key meanwhile.
+    if checked.is_ok() && survey.backups.iter().all(|backup| backup.manifest.is_none()) {
+        checked = manifest::list(&job.bucket).await.map(drop);
+    }
+    if let Err(error) = checked {
         for file in files.keys() {
             job.bucket.delete(&manifest::path(&id, file)).await?;
         }

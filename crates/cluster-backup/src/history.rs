@@ -112,6 +112,8 @@ pub(crate) struct Checked {
     pub(crate) number: u64,
     /// The backups have come from another place, so this can be a copy that nobody has read. The next check reads all of it.
     pub(crate) is_unread_copy: bool,
+    /// The number of the latest backup that a check of everything has seen here.
+    pub(crate) covered: u64,
 }
 
 /// The kinds of jobs whose failure is remembered.
@@ -392,8 +394,10 @@ impl<M: Memory> History<M> {
             }
         }
         edits.extend([self.vanished(if takes_over { &[] } else { &survey.vanished })]);
-        let unread = || self.can_be_copy(survey).then(|| Checked { is_unread_copy: true, ..Checked::default() });
-        let checked = remembered.checked(&self.place).or_else(unread);
+        let mut checked = remembered.checked(&self.place);
+        if self.can_be_copy(survey) && checked.as_ref().is_none_or(|it| it.covered < survey.latest.sequence) {
+            checked.get_or_insert_default().is_unread_copy = true;
+        }
         let is_lost = |id: &String| takes_over && survey.vanished.iter().any(|(lost, _)| lost == id);
         let checked =
             checked.map(|it| Checked { damaged: it.damaged.into_iter().filter(|id| !is_lost(id)).collect(), ..it });

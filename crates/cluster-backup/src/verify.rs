@@ -84,6 +84,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
         number: remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1,
         is_unread_copy: false,
+        covered: survey.backups.last().filter(|_| share.is_none()).map_or(before.covered, Stored::sequence),
     };
     let cleared = &suspects - &damaged;
     // Two checks of packs can have written at the same time.

@@ -316,6 +316,8 @@ async fn a_copy_is_a_problem_until_a_check_has_read_all_of_it() {
     crate::verify::run(&copy.job(0).0, &other, Some(0.0)).await.unwrap();
     assert_eq!(problems().await, [""; 0]);
     assert!(other.read().await.unwrap().checked("other").is_some_and(|checked| checked.completed_at.is_some()));
+    create::run(&copy.job(0).0, &world.history(), &world, Default::default()).await.unwrap();
+    assert!(matches!(&world.problems().await[..], [only] if only.contains("were not read there")), "copied back");
 }
 
 #[tokio::test(start_paused = true)]
