@@ -31,7 +31,8 @@ pub(crate) type Store = FjallStore;
 /// When it cannot be opened.
 pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc<Store>, StoreError> {
     let path = folder.path().join(&configuration.datastore.folder);
-    if let Some(left) = left_by_the_reference(configuration, folder) {
+    let left = left_by_the_reference(configuration, folder);
+    if let Some(left) = &left {
         tracing::warn!(
             "cannot read the pinset of Go IPFS Cluster in {}. If no other peer has it, export it with the old \
              program (state export), and import that file with this one (state import)",
@@ -50,6 +51,9 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
     mounts::note_datastore(folder, &configuration.datastore.folder);
     if is_first {
         cluster_peer::cluster::note_no_uploads(&store)?;
+    }
+    if left.is_some() {
+        cluster_peer::first_pinset::UNIMPORTED.set(&store, Some(&true)).and_then(|()| store.sync())?;
     }
     if !store.emptied().is_empty() {
         store.emptied().iter().try_for_each(|table| begin_rebuild(&store, *table))?;

@@ -12,6 +12,9 @@ const AWAITED: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"pinset
 /// The [updates](stored_updates) that a lost datastore had. No other member need have received them. An import takes their place.
 pub const LOST_UPDATES: StoredValue<BTreeMap<String, u64>> = StoredValue::new(Table::Peer, b"lost-updates");
 
+/// Set if the peer has begun next to a pinset of the reference, which it cannot read, until it has pins.
+pub const UNIMPORTED: StoredValue<bool> = StoredValue::new(Table::Peer, b"pinset-unimported");
+
 /// The members that can have the pinset. `None` if the peer does not wait for it.
 ///
 /// # Errors

@@ -3,6 +3,7 @@
 use super::Health;
 use super::copies::Copies;
 use crate::cluster::REMOVED;
+use crate::first_pinset::UNIMPORTED;
 use crate::former;
 use crate::usage::known;
 use cluster_component::component::Leadership;
@@ -37,6 +38,13 @@ impl Health {
             add(
                 ProblemKind::PinsetRemoved,
                 format!("the pinset of this peer was removed by `state cleanup`: {advice}"),
+            );
+        }
+        if blocking(|| self.lacks_import())? && peers.len() == 1 {
+            let advice = "export it with the old program and import that file, start a member that has it, or begin a new one with a pin";
+            add(
+                ProblemKind::PinsetRemoved,
+                format!("this peer cannot read the pinset of Go IPFS Cluster in its folder: {advice}"),
             );
         }
         let claiming = self.consensus.claimed_by().filter(|peer| peers.iter().all(|member| member.peer != Some(*peer)));
@@ -103,6 +111,15 @@ impl Health {
             "{} has a different pinset than this peer: if both can store changes, {advice}",
             self.roster.title(peer)
         )
+    }
+
+    fn lacks_import(&self) -> Result<bool, ClusterError> {
+        let is_noted = UNIMPORTED.get(&*self.store)?.is_some();
+        if is_noted && !self.state.is_empty()? {
+            let _the_next_report_retries = UNIMPORTED.set(&*self.store, None);
+            return Ok(false);
+        }
+        Ok(is_noted)
     }
 
     /// Whether this peer has no pins since a cleanup.
