@@ -268,6 +268,10 @@ impl MainCluster {
                      the address of a member; after an invitation, with an empty folder"
                 );
                 self.drainer().forget();
+                // Its own removal can still be waiting for a member that hangs.
+                if self.own_drain.note_left_if_drained() {
+                    self.ping_now().await;
+                }
                 if self.own_drain.is_on() {
                     sleep(&*self.parts.clock, ANSWERS_AFTER_LEAVING).await;
                 }

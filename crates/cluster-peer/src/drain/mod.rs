@@ -57,6 +57,13 @@ impl OwnDrain {
         self.drain.borrow().is_some_and(|drain| drain.has_asked)
     }
 
+    /// Call this when the peer is no member any more. Returns whether it has asked for that, and is still drained.
+    pub(crate) fn note_left_if_drained(&self) -> bool {
+        let is_drained = self.has_asked() && self.progress.lock().state == DrainState::Drained;
+        self.has_left.fetch_or(is_drained, Ordering::Relaxed);
+        is_drained
+    }
+
     /// Whether a peer that is stopping can leave. If so, it takes no more orders. One that is being removed leaves only when it is
     /// drained: the operator takes its leaving for that.
     pub(crate) async fn begin_to_leave(&self) -> bool {
