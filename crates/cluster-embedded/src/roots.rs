@@ -95,7 +95,7 @@ impl Node {
             _ => root(Root::Pinned(*held.cid, held.depth)),
         })?;
         self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, given_up, root))?;
-        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Wanted(*files, None)))
+        self.files_to_keep()?.map_or(Ok(()), root)
     }
 }
 

@@ -156,6 +156,7 @@ impl Node {
         let change = async |root: Cid| {
             stored(saved).await?.ok_or_else(|| invalid("the block of its root is missing"))?;
             let entry = self.entry_of(saved).await?;
+            self.note_partial().await?;
             match stored(root).await? {
                 Some(block) if root == saved || decoded(&block)?.0.links.is_empty() => Ok(saved),
                 Some(_) => link(root, &path, entry).await,
@@ -209,6 +210,7 @@ impl Node {
             }
             Edit::Link { cid, parents, force } => {
                 let entry = self.entry_of(cid).await?;
+                self.note_partial().await?;
                 let way = Way::to(self, root, path, parents.then_some(&|naming| naming)).await?;
                 if way.found.is_some() && (!force || way.is_directory().await?) {
                     return Err(exists());
@@ -216,6 +218,12 @@ impl Node {
                 way.set(Some(entry)).await
             }
             Edit::Move { to } => self.moved(root, path, to).await,
+            // No other change can give up a root that is lost.
+            Edit::Remove { .. }
+                if path.is_empty() && self.blocking(move |node| node.store.get(&root)).await?.is_none() =>
+            {
+                Ok(Cid(Directory::new(Naming::default()).store(self).await?.cid))
+            }
             Edit::Remove { recursive } => {
                 let way = Way::to(self, root, path, None).await?;
                 way.found.ok_or_else(no_such_file)?;
@@ -237,6 +245,11 @@ impl Node {
                 way.set(Some(directory.store(self).await?)).await
             }
         }
+    }
+
+    async fn note_partial(self: &Arc<Self>) -> Result<(), ConnectorError> {
+        self.blocking(|node| damage::note_partial(&node.own.folder).map_err(|error| BlockError::Io(error.to_string())))
+            .await
     }
 
     async fn moved(self: &Arc<Self>, root: Cid, from: &[String], mut to: Vec<String>) -> Result<Cid, ConnectorError> {

@@ -3,7 +3,7 @@
 //!
 //! The file has the root, and then the lines of its [lineage](super::lineage).
 
-use super::{ROOT, lineage, stored_lineage};
+use super::{ROOT, damage, lineage, stored_lineage};
 use cluster_component::file;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
@@ -28,7 +28,9 @@ pub(super) fn save(folder: &Path, store: &dyn Datastore) -> Result<(), StoreErro
 pub(crate) fn reconcile(folder: &Path, store: &dyn Datastore) -> Result<(), StoreError> {
     let text = std::fs::read_to_string(folder.join(NAME)).unwrap_or_default();
     let saved = text.split_once('\n').and_then(|(root, states)| Some((root.parse::<Cid>().ok()?, states)));
-    let (_, stored) = stored_lineage(store)?;
+    let (root, stored) = stored_lineage(store)?;
+    // An earlier build can have made this tree.
+    let is_unknown = root.is_some() && saved.is_none_or(|(saved, _)| Some(saved) != root);
     let is_later = |states: &str| stored.first().is_none_or(|state| lineage::has_come_from(states, state));
     if let Some((root, states)) = saved.filter(|(_, states)| is_later(states)) {
         let mut batch = Batch::new();
@@ -36,6 +38,10 @@ pub(crate) fn reconcile(folder: &Path, store: &dyn Datastore) -> Result<(), Stor
         batch.put(Table::BlockMeta, ROOT.to_vec(), root.to_bytes());
         store.write(batch).and_then(|()| store.sync())?;
         tracing::warn!(%root, "the datastore had lost the latest state of the mutable file system: took it from {NAME}");
+    } else if is_unknown && let Err(error) = damage::note_partial(folder) {
+        // Reads must work on a full disk. The next start retries.
+        tracing::warn!(%error, "cannot note that the mutable file system can link to missing blocks");
+        return Ok(());
     }
     save(folder, store)
 }

@@ -323,8 +323,8 @@ impl Kept<'_> {
         };
         let text = format!(
             "nothing was removed: block {block} of {root} is missing, so the blocks below it are unknown. Pins are \
-             repaired automatically. If the block is lost for good, unpin the content that needs it, and run `ipfs-cluster-ctl \
-             ipfs gc`. If that fails too, run `ipfs-cluster-service embedded rebuild`.{others}"
+             repaired automatically. If the block is lost for good, unpin the content that needs it, or remove that from the \
+             mutable file system, and run `ipfs-cluster-ctl ipfs gc`. If that fails too, run `ipfs-cluster-service embedded rebuild`.{others}"
         );
         Err(BlockError::Incomplete(self.incomplete.keys().copied().collect(), text))
     }

@@ -116,3 +116,21 @@ async fn damage_in_the_files_is_a_warning() {
     until(&made, async || made.node.warnings().await.expect("listed").concat().contains("file system is damaged"))
         .await;
 }
+
+#[tokio::test]
+async fn lost_files_stop_collections_also_with_a_new_index_until_they_are_removed() {
+    let made = node();
+    make_directory(&made, "a").await;
+    drop(made.node);
+    let segments = std::fs::read_dir(made.folder.path().join("segments")).expect("listed");
+    segments.for_each(|entry| std::fs::remove_file(entry.expect("a file").path()).expect("removed"));
+    let again = reopen(made.folder, MemoryStore::new());
+    let _if_any = std::fs::remove_file(again.folder.path().join("pins-lost"));
+
+    let refused = again.node.repo_gc().await.expect_err("refused");
+    assert!(refused.to_string().contains("blocks below it are unknown"), "{refused}");
+
+    let files = again.node.content().node().expect("a node");
+    files.edit(Vec::new(), Edit::Remove { recursive: true }).await.expect("given up");
+    again.node.repo_gc().await.expect("collected");
+}
