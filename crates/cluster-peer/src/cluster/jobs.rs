@@ -166,7 +166,7 @@ impl MainCluster {
             (RebalanceOrder::Start, _) => return Arc::clone(&self).own_rebalance(order).await,
             (RebalanceOrder::Stop, Some((peer, _))) if !latest.running => {
                 return Err(ClusterError::Invalid(format!(
-                    "the member {} does not answer, and can be moving copies: retry when it does. No other member is",
+                    "the member {} does not answer, and can be moving copies (retry when it does); no other member has a rebalance running",
                     self.roster.name_of(peer)
                 )));
             }

@@ -6,7 +6,8 @@
 //! For an invited peer, two are enough. The members are asked again whenever none of those that have accepted this peer is connected.
 //!
 //! While a member is away, it can have invited peers that this one does not trust. Their word counts if they prove that they have the
-//! records. Otherwise it counts only for a peer with users that has reached no member since its start.
+//! records. Otherwise it counts only for a peer that has reached no member since its start, and has users, or has nothing but their
+//! addresses: its trust was in the records that it has lost.
 
 use super::readiness::{ASKED_MAX, peers_in};
 use super::{MainCluster, Parts};
@@ -27,6 +28,9 @@ use std::time::Duration;
 pub(crate) const UNTRUSTED: &str = "the members do not trust this peer, so it accepts no changes and gets no users: run `ipfs-cluster-ctl \
                                     peers invite` at a member and its command here, or add this peer to their \
                                     consensus.crdt.trusted_peers";
+
+const LOST_TRUST: &str = "this peer has lost the records by which it trusts the members, so it serves nobody: start it with `up --join` \
+                          and the address of a member";
 
 /// The sponsors that do not trust this peer. A restart without `--join` must not forget them.
 const REFUSING: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"untrusted-by");
@@ -55,6 +59,8 @@ pub(super) struct Inquiry {
     refusing: BTreeSet<PeerId>,
     /// The connected peers that this one does not trust, and what each has answered.
     strangers: BTreeMap<PeerId, Stranger>,
+    /// The peers that it has known before its start, if it has begun without pins and records.
+    former: BTreeSet<PeerId>,
     standing: Standing,
     /// Whether a trusted member has said that this peer was removed. That is final; the word of a stranger is not.
     is_expelled: bool,
@@ -146,6 +152,7 @@ impl MainCluster {
     async fn ask_members(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) {
         let now = || self.parts.clock.now().mono;
         let is_starting = inquiry.is_starting();
+        let was_lacking = inquiry.standing.lacks_records;
         let mut sponsors = match inquiry.sponsors.clone() {
             Some(sponsors) => sponsors,
             None => self.find_sponsors(inquiry, addresses).await,
@@ -181,7 +188,17 @@ impl MainCluster {
             inquiry.note(peer, &reply, sponsors.contains(&peer), now());
         }
         let believes_all = has_users && inquiry.received.is_empty();
+        if !inquiry.received.is_empty() || !trust.given.is_empty() {
+            inquiry.former.clear();
+        }
         let later = self.ask_later_members(inquiry, &trust, believes_all).await;
+        if let Some(said) = later.iter().find(|said| !inquiry.former.is_empty() && !said.is_untrusted) {
+            if !was_lacking {
+                tracing::warn!("{LOST_TRUST}");
+            }
+            inquiry.standing.is_invited = true;
+            inquiry.standing.has_users |= said.has_users;
+        }
         // Their records cannot be taken, but those here are outdated.
         inquiry.standing.lacks_records |= !does_any_trust && later.iter().any(|said| !said.is_untrusted);
         inquiry.standing.is_expelled = inquiry.is_expelled || later.iter().any(|said| said.is_expelled);
@@ -212,15 +229,18 @@ impl MainCluster {
         believes_all: bool,
     ) -> Vec<Standing> {
         let Parts { network, consensus, clock, rpc, .. } = &self.parts;
-        if !believes_all && !inquiry.standing.is_invited {
-            return Vec::new();
+        let mut connected = BTreeSet::new();
+        if believes_all || inquiry.standing.is_invited {
+            connected = network.connected();
+            // Only a member that is away can have invited one unnoticed.
+            let members = self.roster.voters().await.unwrap_or_default();
+            if members.iter().all(|member| *member == rpc.me() || connected.contains(member)) {
+                connected.clear();
+            }
         }
-        let connected = network.connected();
-        // Only a member that is away can have invited one unnoticed.
-        let members = self.roster.voters().await.unwrap_or_default();
-        if members.iter().all(|member| *member == rpc.me() || connected.contains(member)) {
-            return Vec::new();
-        }
+        // Only the first round dials.
+        let is_reached = |peer: &&PeerId| inquiry.sponsors.is_none() || network.connected().contains(peer);
+        connected.extend(inquiry.former.iter().filter(is_reached));
         let is_stranger =
             |peer: &PeerId| connected.contains(peer) && !consensus.trusts(peer) && !trust.ended.contains(peer);
         let is_due = |it: &Stranger| matches!(it, Stranger::Candidate { due_at, .. } if *due_at <= clock.now().mono);
@@ -240,12 +260,18 @@ impl MainCluster {
         inquiry.strangers.extend(join_all(new.into_iter().map(ask)).await);
         let believed = |(peer, stranger): (&PeerId, &Stranger)| {
             let Stranger::Candidate { said, .. } = stranger else { return None };
-            (believes_all && said.has_users || self.proof_for(rpc.me(), *peer) == Some(said.proof)).then_some(*said)
+            let is_believed = believes_all && said.has_users
+                || said.is_invited && inquiry.former.contains(peer)
+                || self.proof_for(rpc.me(), *peer) == Some(said.proof);
+            is_believed.then_some(*said)
         };
         inquiry.strangers.iter().filter_map(believed).collect()
     }
 
     async fn find_sponsors(&self, inquiry: &mut Inquiry, addresses: &[Multiaddr]) -> BTreeSet<PeerId> {
+        if blocking(|| self.state.is_empty()) == Ok(true) {
+            inquiry.former = self.parts.network.remembered().into_iter().take(ASKED_MAX).collect();
+        }
         let connecting = join_all(addresses.iter().map(|address| self.parts.network.connect(address)));
         in_time(&*self.parts.clock, ANSWERED_WITHIN, connecting).await;
         let stored = blocking(|| REFUSING.get(&*self.parts.store)).unwrap_or_default();

@@ -98,6 +98,11 @@ impl Health {
             Leadership::EveryPeer if self.roster.is_voter(peer) => {
                 "it may not trust the peers that make changes: see consensus.crdt.trusted_peers"
             }
+            // A cleanup there would remove the only pinset.
+            Leadership::EveryPeer if self.state.is_empty() != Ok(false) => {
+                "this peer does not trust it: check consensus.crdt.trusted_peers here, or if this peer has lost its datastore, start \
+                 it with `up --join ADDRESS`"
+            }
             Leadership::EveryPeer => {
                 "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored, or else check its \
                  consensus.crdt.trusted_peers"

@@ -117,6 +117,30 @@ fn proc_an_invited_machine_is_closed_although_it_has_never_met_a_member() {
 }
 
 #[test]
+fn proc_a_member_that_has_only_its_settings_left_is_closed_until_it_joins_again() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, founder) = Admin::found(&first, "crdt");
+    let _second = start(&second, &admin.ok(&first, "peers invite")).until_up();
+    admin.until_ok(&second, "health");
+    let folder = first.service_json().parent().expect("a folder").to_owned();
+    eventually(|| {
+        std::fs::read(folder.join("peerstore")).ok().filter(|text| !text.is_empty()).ok_or("no peers".into())
+    });
+    drop(founder);
+    for path in std::fs::read_dir(&folder).expect("listed").map(|entry| entry.expect("a file").path()) {
+        if !["service.json", "identity.json", "peerstore"].iter().any(|name| path.ends_with(name)) {
+            std::fs::remove_dir_all(&path).or_else(|_| std::fs::remove_file(&path)).expect("removed");
+        }
+    }
+
+    let up = first.start(service(), &["daemon"], "");
+
+    eventually(|| if up.text().contains("has lost the records") { Ok(()) } else { Err(up.text()) });
+    assert_ne!(first.run(ctl(), &["pin", "ls"]).code, 0);
+}
+
+#[test]
 fn proc_an_invited_machine_is_closed_if_the_member_has_only_users_of_its_file() {
     let Some(machines) = Machines::new() else { return };
     let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
