@@ -6,10 +6,14 @@
 use cluster_types::{Cid, PeerId, Pin};
 use ring::digest::{SHA256, digest};
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Maximum number of pins that are remembered because they did not fit. A share with more of them no longer grows.
 const LEFT_MAX: usize = 10_000;
+
+/// How often the share makes room for a pin that did not fit, because less important ones can have taken its space. That room is
+/// an estimate, and each attempt fetches as much as fits.
+const RETRIES_MAX: u8 = 3;
 
 /// Number of pins in the first share, before their sizes are known.
 const FIRST: u64 = 16;
@@ -111,15 +115,22 @@ impl Ranks {
     }
 }
 
-/// Whether the CIDs of a share are pinned.
+/// A pin that did not fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fill {
-    /// Not yet, as far as is known.
-    Filling,
-    /// All of them were.
-    Complete,
-    /// All of them were, and since then a pin came that did not fit.
-    Crowded,
+struct Misfit {
+    place: Place,
+    retries: u8,
+    state: Left,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Left {
+    /// It waits for room.
+    Waiting,
+    /// It belongs to the share again.
+    Retried,
+    /// It has no retries left.
+    TooLarge,
 }
 
 /// The share of one peer.
@@ -131,22 +142,21 @@ pub struct Share {
     end: Place,
     /// The bytes that the share used when all of it was pinned, and the number of pins in the pinset at that time.
     measured: Option<(u64, u64)>,
-    fill: Fill,
     /// Pins that did not fit.
-    left: BTreeSet<Cid>,
+    left: BTreeMap<Cid, Misfit>,
 }
 
 impl Share {
     /// The share of a peer that has not pinned anything yet.
     #[must_use]
     pub fn new(me: PeerId, reach: Reach) -> Self {
-        Self { me, ranks: Ranks::new(reach), end: (0, 0), measured: None, fill: Fill::Filling, left: BTreeSet::new() }
+        Self { me, ranks: Ranks::new(reach), end: (0, 0), measured: None, left: BTreeMap::new() }
     }
 
     /// Whether a pin belongs to the share.
     #[must_use]
     pub fn has(&self, pin: &Pin) -> bool {
-        let is_taken = |place| place < self.end && !self.left.contains(&pin.cid);
+        let is_taken = |place| place < self.end && self.left.get(&pin.cid).is_none_or(|it| it.state == Left::Retried);
         pin.allocations.contains(&self.me) || self.place(pin).is_some_and(is_taken)
     }
 
@@ -190,11 +200,15 @@ impl Share {
     /// Removes a pin that did not fit from the share, unless it is allocated to this peer by name. Returns whether it
     /// did.
     pub fn leave(&mut self, pin: &Pin) -> bool {
-        let is_left = self.left.len() < LEFT_MAX && !pin.allocations.contains(&self.me) && self.left.insert(pin.cid);
-        if is_left && self.fill == Fill::Complete {
-            self.fill = Fill::Crowded;
-        }
-        is_left
+        let Some(place) = self.place(pin) else { return false };
+        let retries = match self.left.get(&pin.cid) {
+            None if self.left.len() < LEFT_MAX => 0,
+            Some(Misfit { retries, state: Left::Retried, .. }) => retries + 1,
+            _ => return false,
+        };
+        let state = if retries < RETRIES_MAX { Left::Waiting } else { Left::TooLarge };
+        self.left.insert(pin.cid, Misfit { place, retries, state });
+        true
     }
 
     /// Adapts the share. It grows once everything in it is pinned (`settled`). It shrinks if the pinset has grown to
@@ -205,14 +219,22 @@ impl Share {
         // The size to begin with, before the sizes of pins are known.
         let first = self.ranks.part(FIRST, pins);
         let (max, aim) = (room.max as f64, room.max as f64 * AIM);
+        let waiting = if settled { self.misfits(Left::Waiting) } else { 0.0 };
         if settled {
+            // A pin that waits is assumed to be as large as those that are pinned.
+            let held = (part * self.ranks.total() - waiting - self.misfits(Left::TooLarge)).max(1.0);
+            let needed = room.used as f64 * (1.0 + waiting / held);
             // An empty share starts over.
-            self.measured = (room.used > 0).then_some((room.used, pins));
+            self.measured = (room.used > 0).then_some((needed as u64, pins));
         }
         let expected = self.measured.map(|(used, then)| used as f64 * pins as f64 / then.max(1) as f64);
-        let most = if settled && self.fill == Fill::Crowded { aim } else { max };
+        let most = if waiting > 0.0 { aim } else { max };
         let wanted = match expected {
             Some(expected) if expected > most => part * aim / expected,
+            _ if waiting > 0.0 => {
+                self.retry_from((0, 0));
+                return Ordering::Greater;
+            }
             Some(expected) if settled && aim / expected >= GROWTH_MIN && self.left.len() < LEFT_MAX => {
                 (part * (aim / expected).min(GROWTH_MAX)).max(first).min(1.0)
             }
@@ -221,12 +243,9 @@ impl Share {
         };
         if wanted != part {
             self.end = self.ranks.behind(wanted);
+            // That counts as a retry, so that the share comes to rest.
+            self.retry_from(self.end);
         }
-        self.fill = match self.fill {
-            _ if self.end != before => Fill::Filling,
-            _ if settled => Fill::Complete,
-            as_before => as_before,
-        };
         if self.end != before
             && let (Some(expected), true) = (expected, part > 0.0)
         {
@@ -234,6 +253,18 @@ impl Share {
             self.measured = Some(((expected * wanted / part) as u64, pins));
         }
         self.end.cmp(&before)
+    }
+
+    /// Ends the wait of the pins at or behind a place.
+    fn retry_from(&mut self, first: Place) {
+        for misfit in self.left.values_mut().filter(|it| it.place >= first && it.state == Left::Waiting) {
+            misfit.state = Left::Retried;
+        }
+    }
+
+    /// The number of pins before the end of the share that are in this state.
+    fn misfits(&self, state: Left) -> f64 {
+        self.left.values().filter(|it| it.place < self.end && it.state == state).count() as f64
     }
 }
 
@@ -248,6 +279,7 @@ mod tests {
     use super::*;
     use cluster_types::PinOptions;
     use multihash::Multihash;
+    use std::collections::BTreeSet;
 
     fn pin(number: u64) -> Pin {
         let hash = Multihash::wrap(0x12, digest(&SHA256, &number.to_be_bytes()).as_ref()).expect("short");
@@ -275,19 +307,24 @@ mod tests {
     /// Lets a share settle. Returns the CIDs that the peer has pinned in the end, their size, and the number of
     /// changes.
     fn settled(share: &mut Share, pins: &[(Pin, u64)], max: u64) -> (Vec<Cid>, u64, u32) {
+        let mut held = BTreeSet::new();
         for rounds in 0..100 {
-            let (mut held, mut left, mut used) = (Vec::new(), Vec::new(), 0);
-            for (pin, size) in pins.iter().filter(|(pin, _)| share.has(pin)) {
+            let mut taken: Vec<_> = pins.iter().filter(|(pin, _)| share.has(pin)).collect();
+            // What is pinned keeps its space.
+            taken.sort_by_key(|(pin, _)| !held.contains(&pin.cid));
+            held.clear();
+            let (mut left, mut used) = (Vec::new(), 0);
+            for (pin, size) in taken {
                 if used + size > max {
                     left.push(pin);
                     continue;
                 }
-                held.push(pin.cid);
+                held.insert(pin.cid);
                 used += size;
             }
             left.into_iter().for_each(|pin| assert!(share.leave(pin)));
             if share.adapt(Room { used, max }, pins.len() as u64, true).is_eq() {
-                return (held, used, rounds);
+                return (held.into_iter().collect(), used, rounds);
             }
         }
         panic!("the share does not settle");
@@ -400,6 +437,33 @@ mod tests {
         assert!(share.leave(&pin(2_000)));
         assert!(share.adapt(room(990), 1_001, true).is_lt());
         assert!((before * 4 / 5..before).contains(&held(&share)), "{} of {before}", held(&share));
+    }
+
+    /// Many pins can come between two adaptations, and compete for the space.
+    #[test]
+    fn a_pin_that_lost_its_space_to_less_important_ones_is_taken_later() {
+        let made = |n| if n % 4 == 0 { pin(n) } else { among(1, pin(n)) };
+        let pins: Vec<(Pin, u64)> = (0..60).map(|n| (made(n), 100)).collect();
+        for _ in 0..100 {
+            let mut share = share(PeerId::random(), Reach::ForOthers, [&pins[0].0]);
+            share.adapt(Room { used: 0, max: 3_000 }, 1, true);
+            pins[1..].iter().for_each(|(pin, _)| share.count(pin));
+            assert!(pins.iter().all(|(pin, _)| share.has(pin)));
+
+            let (held, used, _) = settled(&mut share, &pins, 3_000);
+
+            assert!(pins.iter().all(|(pin, _)| !pin.is_everywhere() || held.contains(&pin.cid)), "{share:?}");
+            assert!(used >= 2_250, "{used}");
+        }
+    }
+
+    #[test]
+    fn pins_that_can_never_fit_do_not_cost_the_space_of_others() {
+        let pins: Vec<(Pin, u64)> = (0..60).map(|n| (pin(n), if n % 2 == 0 { 100 } else { 10_000 })).collect();
+        for _ in 0..100 {
+            let mut share = share(PeerId::random(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
+            assert_eq!(settled(&mut share, &pins, 4_000).1, 3_000, "{share:?}");
+        }
     }
 
     /// A peer that joins a cluster knows no pins at first, then a few, and then all.
