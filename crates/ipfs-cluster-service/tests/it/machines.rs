@@ -42,6 +42,10 @@ END";
 
 /// Creates the machine `$1` in a network of its own. `$2`, which exists, becomes its router: it does `$3` with the
 /// ports on which peers listen.
+///
+/// The router ignores TCP sequence numbers, to make up for a wire without delay. In hole punching, each side dials before
+/// the dial of the other arrives, which renews what its router remembers of an earlier dial. Here the other dial can arrive
+/// first, and a strict router would take the answer for a wrong packet of the earlier dial.
 const ADD_BEHIND: &str = "
     ip netns add $1
     ip -n $2 link add name lan type veth peer name eth netns $1
@@ -60,7 +64,8 @@ const ADD_BEHIND: &str = "
                 oifname eth masquerade
             }
         }
-END";
+END
+    ip netns exec $2 sh -c 'echo 1 > /proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal'";
 
 /// The machines of a test. They are gone when this is dropped and the peers have ended.
 pub(crate) struct Machines {
