@@ -2,6 +2,7 @@
 //! noticed in a block is traced to all pins that contain the block, and reported, so that the tracker pins them again.
 
 use crate::fetch::unwalkable;
+use crate::files::stored_root;
 use crate::node::Node;
 use crate::pins::{Held, depth_of};
 use crate::store::BlockError;
@@ -9,7 +10,7 @@ use async_trait::async_trait;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Pin, PinOptions};
 use dag::check::{CheckWalk, Checked};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -87,6 +88,13 @@ impl Pass {
 impl CheckPass for Pass {
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
         self.node.verify(pin, pace, Some(self.checked.clone())).await.map(Some)
+    }
+
+    /// The store notes the damaged blocks, and [`Node::trace_files`] reports them.
+    async fn verify_unpinned(&self, pace: Option<Pace>) -> Result<(), ConnectorError> {
+        let root = self.node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await?;
+        let Some(root) = root else { return Ok(()) };
+        self.verify(&Pin::new(root, PinOptions::default()), pace).await.map(drop)
     }
 }
 

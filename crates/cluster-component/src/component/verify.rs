@@ -18,6 +18,15 @@ pub trait CheckPass: Send + Sync {
     /// # Errors
     /// When the daemon cannot be asked.
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError>;
+
+    /// Reads and hashes what the daemon keeps for its users without a pin. Damage in that is one of its
+    /// [warnings](super::IpfsConnector::warnings). By default there is nothing to read.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    async fn verify_unpinned(&self, _pace: Option<Pace>) -> Result<(), ConnectorError> {
+        Ok(())
+    }
 }
 
 /// The result of reading and hashing one copy.

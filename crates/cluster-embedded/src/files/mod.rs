@@ -219,9 +219,14 @@ impl Node {
             }
             Edit::Move { to } => self.moved(root, path, to).await,
             // No other change can give up a root that is lost.
-            Edit::Remove { .. }
+            Edit::Remove { recursive: true }
                 if path.is_empty() && self.blocking(move |node| node.store.get(&root)).await?.is_none() =>
             {
+                if let Some(disk) = self.store.lost_disk() {
+                    return Err(invalid(format!(
+                        "the files can be on the disk {disk}, which is absent (bring it back, or remove it from the configuration)"
+                    )));
+                }
                 Ok(Cid(Directory::new(Naming::default()).store(self).await?.cid))
             }
             Edit::Remove { recursive } => {

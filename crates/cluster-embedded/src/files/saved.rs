@@ -28,7 +28,12 @@ pub(super) fn save(folder: &Path, store: &dyn Datastore) -> Result<(), StoreErro
 pub(crate) fn reconcile(folder: &Path, store: &dyn Datastore) -> Result<(), StoreError> {
     let text = std::fs::read_to_string(folder.join(NAME)).unwrap_or_default();
     let saved = text.split_once('\n').and_then(|(root, states)| Some((root.parse::<Cid>().ok()?, states)));
-    let (root, stored) = stored_lineage(store)?;
+    let (root, stored) = match stored_lineage(store) {
+        Err(StoreError::Corrupt(_)) if saved.is_some() => (None, Vec::new()),
+        // Only the file system and collections fail then.
+        Err(StoreError::Corrupt(_)) => return Ok(()),
+        stored => stored?,
+    };
     // An earlier build can have made this tree.
     let is_unknown = root.is_some() && saved.is_none_or(|(saved, _)| Some(saved) != root);
     let is_later = |states: &str| stored.first().is_none_or(|state| lineage::has_come_from(states, state));

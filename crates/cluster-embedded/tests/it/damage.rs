@@ -28,7 +28,7 @@ fn segment(made: &Made) -> PathBuf {
 }
 
 /// Inverts a byte in the middle of a block in the first segment.
-fn flip(made: &Made, block: &Block) {
+pub(crate) fn flip(made: &Made, block: &Block) {
     let stored = fs::read(segment(made)).expect("read");
     let at =
         stored.windows(block.data.len()).position(|data| data == block.data).expect("stored") + block.data.len() / 2;

@@ -1,7 +1,8 @@
 //! The mutable file system, when a caller gives up in the middle of a change, and after losses.
 
+use crate::damage::flip;
 use crate::disks::until;
-use crate::support::{Made, node, reopen};
+use crate::support::{Made, bytes, file, node, put, reopen};
 use cluster_component::component::IpfsConnector;
 use cluster_component::ipfs_node::{CidForm, Edit, FileAttributes};
 use cluster_component::tasks::Spawn;
@@ -107,6 +108,35 @@ async fn the_files_outlive_a_lost_or_older_datastore() {
 }
 
 #[tokio::test]
+async fn a_corrupt_row_of_the_root_is_replaced_by_the_file() {
+    let made = node();
+    let root = make_directory(&made, "a").await;
+    let mut corrupt = Batch::new();
+    corrupt.put(Table::BlockMeta, b"files".to_vec(), b"?".to_vec());
+    made.store.write(corrupt).and_then(|()| made.store.sync()).expect("written");
+    drop(made.node);
+
+    let again = reopen(made.folder, made.store.crash());
+
+    assert_eq!(again.node.content().node().expect("a node").root().await, Ok(root));
+}
+
+#[tokio::test]
+async fn a_scrub_finds_a_rotten_block_of_the_files() {
+    let made = node();
+    let (cid, blocks) = file(&bytes(1, 600_000));
+    put(&made.node, &blocks).await;
+    let files = made.node.content().node().expect("a node");
+    files.edit(vec!["a".into()], Edit::Link { cid, parents: false, force: false }).await.expect("linked");
+    flip(&made, &blocks[0]);
+
+    Arc::clone(&made.node).check_pass().expect("a pass").verify_unpinned(None).await.expect("read");
+
+    until(&made, async || made.node.warnings().await.expect("listed").concat().contains("file system is damaged"))
+        .await;
+}
+
+#[tokio::test]
 async fn damage_in_the_files_is_a_warning() {
     let made = node();
     make_directory(&made, "a").await;
@@ -131,6 +161,7 @@ async fn lost_files_stop_collections_also_with_a_new_index_until_they_are_remove
     assert!(refused.to_string().contains("blocks below it are unknown"), "{refused}");
 
     let files = again.node.content().node().expect("a node");
+    files.edit(Vec::new(), Edit::Remove { recursive: false }).await.expect_err("not without the flag");
     files.edit(Vec::new(), Edit::Remove { recursive: true }).await.expect("given up");
     again.node.repo_gc().await.expect("collected");
 }

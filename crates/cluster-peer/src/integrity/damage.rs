@@ -58,6 +58,15 @@ impl Reading {
     pub(super) fn paced(pace: Pace) -> Self {
         Self { pace: Some(pace), pass: None }
     }
+
+    /// A failure does not end a scrub, which would then never get to the pins again.
+    pub(super) async fn verify_unpinned(&self) {
+        if let Some(pass) = &self.pass
+            && let Err(error) = pass.verify_unpinned(self.pace.clone()).await
+        {
+            tracing::warn!(%error, "cannot check the mutable file system");
+        }
+    }
 }
 
 impl Integrity {

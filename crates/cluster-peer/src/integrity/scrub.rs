@@ -246,6 +246,7 @@ impl Integrity {
             }
             pace(COPY_BYTES).await;
         }
+        reading.verify_unpinned().await;
         tracing::info!(pins = pass.pins, bytes = pass.bytes, "the scrub has checked all copies of this peer");
         self.save_scrub(Stored { last: Some((pass, self.clock.now().wall)), current: None, ..stored });
         Ok(())
