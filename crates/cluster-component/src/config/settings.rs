@@ -270,6 +270,15 @@ impl Section {
         records: &Records,
     ) -> Result<Option<Vec<u8>>, ConfigError> {
         if given.iter().all(|(_, value)| value.is_null()) {
+            // Whoever names only a detail, such as the retention, does not mean to end the backups.
+            if group.len() > 2 && given.iter().all(|(name, _)| *name != group[0]) {
+                let first = self.path_of(group[0]);
+                let text = format!(
+                    "{} is a part of the setting {first}: give it another value, or unset {first} with all its keys",
+                    given[0].0
+                );
+                return Err(ConfigError::new(&self.path, text));
+            }
             return Ok(None);
         }
         let names = group.join(" and ");
