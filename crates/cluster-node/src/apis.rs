@@ -73,7 +73,7 @@ impl Apis {
         {
             let guard = guards.guard(Login::Required, None);
             let options = GatewayOptions {
-                caught_up: Some(async move { guard.lacks_records().map(drop).await }.boxed().shared()),
+                caught_up: Some(async move { guard.can_lack_records().map(drop).await }.boxed().shared()),
                 users: Some(Arc::clone(&guards.users)),
                 domains: node.gateway_domains.clone(),
                 dnslink: node.gateway_dnslink,

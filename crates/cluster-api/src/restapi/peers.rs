@@ -109,7 +109,7 @@ pub(super) async fn alerts(api: &RestApi) -> Answer {
 
 /// For probes: returns 204 if this peer is ready, otherwise 503 with the reason.
 pub(super) async fn ready(api: &RestApi, guard: &cluster_http::access::Guard) -> Answer {
-    let lacks_records = guard.lacks_records().await;
+    let lacks_records = guard.can_lack_records().await;
     match api.rpc.call::<Cluster::Serves>(Target::Local, ()).await {
         Ok(()) if lacks_records => answer::refusal(
             StatusCode::SERVICE_UNAVAILABLE,

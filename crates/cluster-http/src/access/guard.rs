@@ -128,7 +128,7 @@ impl Guard {
     }
 
     /// Whether this peer is still receiving the users and the settings that it has missed before its start, or is cut off from them.
-    pub fn lacks_records(&self) -> BoxFuture<'_, bool> {
+    pub fn can_lack_records(&self) -> BoxFuture<'_, bool> {
         Box::pin(async { self.users.standing().await.is_ok_and(|it| it.lacks_records || it.is_cut_off()) })
     }
 
@@ -244,7 +244,9 @@ impl Guard {
 fn check_records(standing: Standing) -> Result<(), Refused> {
     let reason = match standing {
         Standing { is_untrusted: true, .. } => "the members do not trust this peer, so it gets no users (see its log)",
-        Standing { lacks_records: true, .. } => "this peer is still receiving the users of its cluster (retry)",
+        Standing { lacks_records: true, .. } => {
+            "this peer is still receiving the users of its cluster (retry, and see its log if this lasts)"
+        }
         _ => return Ok(()),
     };
     Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, reason))
