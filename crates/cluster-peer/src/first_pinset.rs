@@ -15,6 +15,10 @@ pub const LOST_UPDATES: StoredValue<BTreeMap<String, u64>> = StoredValue::new(Ta
 /// Set if the peer has begun next to a pinset of the reference, which it cannot read, until it has pins.
 pub const UNIMPORTED: StoredValue<bool> = StoredValue::new(Table::Peer, b"pinset-unimported");
 
+/// What such a peer says while it has no other members.
+pub(crate) const NOT_IMPORTED: &str = "this peer cannot read the pinset of Go IPFS Cluster in its folder: export it with the old program \
+                                       and import that file, start a member that has it, or begin a new one with a pin";
+
 /// The members that can have the pinset. `None` if the peer does not wait for it.
 ///
 /// # Errors

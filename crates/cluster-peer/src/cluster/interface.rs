@@ -379,6 +379,9 @@ impl Reports for MainCluster {
 
     fn check_pinset(&self) -> Result<(), ClusterError> {
         self.check_ready()?;
+        if self.health.lacks_import()? && self.known_members().is_empty() {
+            return Err(ClusterError::NotReady(crate::first_pinset::NOT_IMPORTED));
+        }
         if self.lacks_pinset() { Err(ClusterError::NotReady(super::readiness::LACKS_PINSET)) } else { Ok(()) }
     }
 

@@ -109,7 +109,9 @@ impl MainCluster {
         let present = self.roster.present().await?;
         let is_removed = self.health.is_pinset_removed()?;
         let error = "the pinset can lack pins: it was removed by `state cleanup`";
-        let removed = is_removed.then(|| self.own_report(None, CheckResult::Failed, error.into()));
+        let is_unimported = self.health.lacks_import()? && self.known_members().is_empty();
+        let error = is_removed.then_some(error).or(is_unimported.then_some(crate::first_pinset::NOT_IMPORTED));
+        let removed = error.map(|error| self.own_report(None, CheckResult::Failed, error.into()));
         let compare = async |peer| {
             let differs =
                 self.roster.relies_on(&peer) && self.health.compare_pinset(peer).await == PinsetState::Differs;

@@ -3,7 +3,7 @@
 use super::Health;
 use super::copies::Copies;
 use crate::cluster::REMOVED;
-use crate::first_pinset::UNIMPORTED;
+use crate::first_pinset::{NOT_IMPORTED, UNIMPORTED};
 use crate::former;
 use crate::usage::known;
 use cluster_component::component::Leadership;
@@ -40,12 +40,8 @@ impl Health {
                 format!("the pinset of this peer was removed by `state cleanup`: {advice}"),
             );
         }
-        if blocking(|| self.lacks_import())? && peers.len() == 1 {
-            let advice = "export it with the old program and import that file, start a member that has it, or begin a new one with a pin";
-            add(
-                ProblemKind::PinsetRemoved,
-                format!("this peer cannot read the pinset of Go IPFS Cluster in its folder: {advice}"),
-            );
+        if peers.len() == 1 && self.lacks_import()? {
+            add(ProblemKind::PinsetRemoved, NOT_IMPORTED.to_owned());
         }
         let claiming = self.consensus.claimed_by().filter(|peer| peers.iter().all(|member| member.peer != Some(*peer)));
         if let Some(Err(error)) = claiming.map(|peer| self.check_not_foreign(&peer)) {
@@ -118,13 +114,16 @@ impl Health {
         )
     }
 
-    fn lacks_import(&self) -> Result<bool, ClusterError> {
-        let is_noted = UNIMPORTED.get(&*self.store)?.is_some();
-        if is_noted && !self.state.is_empty()? {
-            let _the_next_report_retries = UNIMPORTED.set(&*self.store, None);
-            return Ok(false);
-        }
-        Ok(is_noted)
+    /// Whether this peer has begun next to a pinset of the reference, and has no pins yet.
+    pub(crate) fn lacks_import(&self) -> Result<bool, ClusterError> {
+        blocking(|| {
+            let is_noted = UNIMPORTED.get(&*self.store)?.is_some();
+            if is_noted && !self.state.is_empty()? {
+                let _the_next_call_retries = UNIMPORTED.set(&*self.store, None);
+                return Ok(false);
+            }
+            Ok(is_noted)
+        })
     }
 
     /// Whether this peer has no pins since a cleanup.

@@ -4,6 +4,7 @@ use super::{Cluster, cid_of, expect, in_folder};
 use crate::crdt_cluster::{can_choose, until};
 use crate::ipfs_api::Node;
 use crate::peer::free_port;
+use crate::place::Place;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,12 +13,30 @@ use std::time::UNIX_EPOCH;
 /// A key of `age-keygen`, which protects nothing else.
 pub(super) const KEY: &str = "AGE-SECRET-KEY-199KDQHWLK50LFJKYN8XFDPZF503XNRUY2G26CQ85RK3FJQA9NJ7QA4LRKU";
 
+#[test]
+fn proc_a_peer_without_an_import_of_the_references_pinset_makes_no_backup() {
+    let (location, place) = (tempfile::tempdir().expect("a folder"), Place::new(&[], "127.0.0.1"));
+    place.configure(&[], |file| file["maintenance"]["backup"]["location"] = serde_json::json!(location.path()));
+    fs::create_dir(place.path().join("pebble")).expect("made");
+    let peer = place.start();
+
+    for command in [&["backup", "create"][..], &["verify", "--all"], &["health"]] {
+        let run = peer.ctl(command);
+        assert!(run.code != 0 && format!("{run:?}").contains("cannot read the pinset of Go"), "{run:?}");
+    }
+    assert_eq!(peer.ctl(&["pin", "add", "--no-status", &crate::pins::cid(1).to_string()]).code, 0);
+    let run = peer.ctl(&["backup", "create"]);
+    assert!(!format!("{run:?}").contains("cannot read the pinset"), "{run:?}");
+}
+
 fn backups_are_taken_over(consensus: &str) {
     let folder = tempfile::tempdir().expect("a folder");
     let mut cluster = Cluster::start(consensus, 3, &Vec::new());
     let mut files = cluster.add(1, 1_000, "--name=first");
     let location = folder.path().display();
     cluster.ctl(0, &format!("config set backup.location {location} backup.interval 2s backup.keep 100"));
+    let refused = cluster.peers[0].ctl(&["config", "unset", "backup.keep"]);
+    assert!(refused.code != 0 && refused.stdout.contains("unset maintenance.backup.location"), "{refused:?}");
     until(&cluster.peers[1], &["backup", "ls"], |list| list.contains("| complete | 1 pin |"));
     let maker = |last: bool| {
         let mut backups =
