@@ -11,10 +11,13 @@ use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// Stands for the ID of a node that hashes what it pins. It knows by itself whether its blocks are the same as before.
+const OWN_NODE: &str = "embedded";
+
 impl Integrity {
     /// Compares the ID at the start, and after each restart of the daemon.
     pub(super) async fn watch_daemon_id(self: Arc<Self>) {
-        while self.connector.pins_unhashed() && self.connector.ready().await.is_ok() {
+        while self.connector.ready().await.is_ok() {
             match self.compare_daemon_id().await {
                 Ok(()) => self.daemon_restarted.notified().await,
                 // `health` reports a daemon or a datastore that fails.
@@ -24,7 +27,11 @@ impl Integrity {
     }
 
     async fn compare_daemon_id(&self) -> Result<(), ClusterError> {
-        let Some(id) = self.connector.id().await?.id.map(|id| id.to_string()) else { return Ok(()) };
+        let id = match self.connector.pins_unhashed() {
+            true => self.connector.id().await?.id.map(|id| id.to_string()),
+            false => Some(OWN_NODE.to_owned()),
+        };
+        let Some(id) = id else { return Ok(()) };
         match blocking(|| DAEMON.get(&*self.durable))? {
             Some(known) if known == id => return Ok(()),
             Some(_) => self.note_untraced(),

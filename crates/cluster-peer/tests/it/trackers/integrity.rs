@@ -616,15 +616,20 @@ async fn a_kept_copy_counts_only_while_the_daemon_has_pinned_all_of_it() {
 
 #[tokio::test]
 async fn all_copies_are_checked_at_a_daemon_with_another_id() {
-    for is_replaced in [false, true] {
+    // Whether the first and the second daemon are Kubos, and whether the ID changes.
+    for case in
+        [(true, true, false), (true, true, true), (false, true, false), (true, false, false), (false, false, false)]
+    {
+        let (was_kubo, is_kubo, is_replaced) = case;
         let (world, is_elsewhere) = holding(0).await;
-        world.daemon.world().pins_unhashed = true;
+        world.daemon.world().pins_unhashed = was_kubo;
         let (_, tasks) = world.start(on_disk).await;
         world.consensus.log_pin(pin(0, "p")).await.expect("pinned");
         pass(&world, 2).await;
         tasks.stop().await;
         is_elsewhere.store(false, Ordering::SeqCst);
         world.daemon.corrupt(cid(0));
+        world.daemon.world().pins_unhashed = is_kubo;
         if is_replaced {
             world.daemon.world().id = cluster_types::PeerId::random();
         }
@@ -632,7 +637,8 @@ async fn all_copies_are_checked_at_a_daemon_with_another_id() {
         let (tracker, _tasks) = world.start(on_disk).await;
         pass(&world, 60).await;
 
-        assert_eq!(tracker.status(&cid(0)).await.status.error.contains("is damaged"), is_replaced);
+        let is_found = tracker.status(&cid(0)).await.status.error.contains("is damaged");
+        assert_eq!(is_found, is_replaced || was_kubo != is_kubo, "{case:?}");
     }
 }
 
