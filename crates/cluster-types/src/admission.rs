@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! trust/given/PEER   the peer was invited, or has invited another. The value is a secret of the members
+//! trust/ending/PEER  its removal has begun. Any member completes that
 //! trust/ended/PEER   it was removed since. No peer removes this record, so no merge brings the trust back
 //! ```
 
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const GIVEN: &str = "trust/given/";
+const ENDING: &str = "trust/ending/";
 const ENDED: &str = "trust/ended/";
 
 /// What a new machine needs to join.
@@ -58,6 +60,22 @@ impl RecordedTrust {
     #[must_use]
     pub fn give(peer: PeerId, secret: Vec<u8>) -> Edit {
         Edit::Record(Self::key_of(peer), Some(secret))
+    }
+
+    /// The edit that makes the members end that, also if this peer stops before it has.
+    #[must_use]
+    pub fn begin_to_end(peer: PeerId) -> Edit {
+        Edit::Record(format!("{ENDING}{peer}"), Some(vec![1]))
+    }
+
+    /// The peers whose trust has begun to end, and has not ended.
+    #[must_use]
+    pub fn ending(records: &Records) -> Vec<PeerId> {
+        let peers = records.keys().filter_map(|key| key.strip_prefix(ENDING));
+        peers
+            .filter(|peer| !records.contains_key(&format!("{ENDED}{peer}")))
+            .filter_map(|peer| peer.parse().ok())
+            .collect()
     }
 
     /// The edit that ends that.

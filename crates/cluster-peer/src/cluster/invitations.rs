@@ -91,6 +91,11 @@ impl MainCluster {
         )))
     }
 
+    /// The peers that any member has begun to [expel](Self::expel).
+    pub(super) fn unfinished_removals(&self) -> Result<Vec<PeerId>, ClusterError> {
+        Ok(RecordedTrust::ending(&blocking(|| self.state.records(RecordedTrust::PREFIX))?))
+    }
+
     /// Removes a peer from the members, and ends the trust that it has from an invitation.
     pub(super) async fn expel(&self, peer: PeerId) -> Result<(), ClusterError> {
         let consensus = &self.parts.consensus;
@@ -102,6 +107,11 @@ impl MainCluster {
             // Only a member can write.
             consensus.log_edits(vec![RecordedTrust::end(peer)]).await?;
             return Ok(consensus.remove_peer(&peer).await?);
+        }
+        // From the next step on, the removal looks finished, and a peer that removes itself stops.
+        if !self.unfinished_removals()?.contains(&peer) {
+            consensus.log_edits(vec![RecordedTrust::begin_to_end(peer)]).await?;
+            self.exchange_changes().await?;
         }
         consensus.remove_peer(&peer).await?;
         // Without trust, nobody would take the last changes that it has acknowledged.

@@ -25,15 +25,17 @@ impl MainCluster {
     }
 
     /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
-    /// peer, and moves the pins that it was given in its last moments.
+    /// peer, and moves the pins that it was given in its last moments. Also completes a removal that was interrupted at any member.
     pub(super) async fn finish_removals(&self) -> Result<(), ClusterError> {
-        let removals = self.removals.lock().clone();
+        let mut removals = self.removals.lock().clone();
+        let begun = Vec::from_iter(self.unfinished_removals()?.into_iter().filter(|peer| *peer != self.parts.rpc.me()));
+        removals.extend(begun.iter().map(|peer| (*peer, Duration::ZERO)));
         if removals.is_empty() {
             return Ok(());
         }
         let (members, draining) = (self.parts.consensus.peers().await?, self.roster.draining());
         for (peer, since) in removals {
-            if !self.roster.has_left(&peer).await? {
+            if !begun.contains(&peer) && !self.roster.has_left(&peer).await? {
                 let is_late = self.parts.clock.now().mono >= since + DRAINING_AFTER && members.contains(&peer);
                 if is_late && !draining.contains(&peer) && self.parts.monitor.latest("ping").contains_key(&peer) {
                     tracing::info!(%peer, "the removal of a peer was cancelled");

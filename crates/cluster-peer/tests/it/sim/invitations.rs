@@ -123,6 +123,32 @@ fn a_peer_that_is_removed_hands_over_its_last_pin_and_cannot_return() {
     }
 }
 
+/// A member that does not answer makes each step of the removal wait.
+#[test]
+fn a_removal_ends_the_trust_also_if_the_peer_that_makes_it_is_lost_meanwhile() {
+    for at in [0, 2] {
+        let mut cluster = strict(1);
+        assert!([2, 3].into_iter().all(|number| admits(&cluster, 0, invite(&cluster, 0), number)));
+        cluster.run(120);
+        cluster.net.mute(&name_of(3));
+        if at != 2 {
+            cluster.crash(2);
+        }
+
+        let main = cluster.peers[at].cluster().expect("it runs");
+        cluster.peers[at].serve(&cluster.scheduler, async move { drop(main.peer_remove(name_of(2)).await) });
+        let has_left = |_: &u32| {
+            cluster.run(1);
+            cluster.peers[1].consensus().has_left(&name_of(2))
+        };
+        assert!((0..600).find(has_left).is_some(), "{at}");
+        cluster.crash(at);
+        cluster.run(120);
+
+        assert!(!cluster.peers[1].consensus().trusts(&name_of(2)), "{at}");
+    }
+}
+
 #[test]
 fn sim_no_merge_and_no_restart_undoes_the_end_of_trust() {
     for seed in 0..8 {
