@@ -6,6 +6,7 @@ use crate::deny::{Denylists, shared};
 use crate::disks::{Accept, open_blocks};
 use crate::grace::Grace;
 use crate::identity;
+use crate::imports::Imports;
 use crate::listing;
 use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
@@ -142,6 +143,7 @@ impl Embedded {
         let policy = parts.settings.follow(&config);
         let traffic = Traffic::new(policy.map(|config| crate::swarm::rate(&config.copy_max)), Arc::clone(&parts.clock));
         let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
+        let imports = Imports::open(&parts.folder).map_err(|e| failed(e.to_string()))?;
         let own = Arc::new(Own {
             folder: parts.folder,
             keys,
@@ -149,6 +151,7 @@ impl Embedded {
             wanted: parts.wanted,
             editing: Arc::default(),
             files_damage: Mutex::default(),
+            imports,
             removing: Arc::default(),
             looking: Arc::default(),
             reports: Default::default(),
@@ -325,6 +328,11 @@ impl IpfsConnector for Embedded {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
+        // An unpin can follow before the next look at all imports.
+        if self.node.own.imports.get(&pin.cid).is_some() {
+            let cid = pin.cid;
+            let _the_next_look_retries = self.node.blocking(move |node| node.hand_over_imports([cid])).await;
+        }
         if self.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
             self.delivered.release(&pin.cid);
             return Ok(());
@@ -575,6 +583,20 @@ impl IpfsConnector for Embedded {
         self.node.check_pinset_is_back().await
     }
 
+    fn is_imported(&self, cid: &Cid) -> bool {
+        self.node.own.imports.get(cid).is_some()
+    }
+
+    async fn end_import(&self, cid: &Cid) -> Result<(), ConnectorError> {
+        let cid = *cid;
+        let no_collection = Arc::clone(&self.node.own.removing).read_owned().await;
+        let end = move |node: &Node| {
+            let _held = no_collection;
+            node.own.imports.end(&[cid]).and_then(|()| node.own.imports.sync())
+        };
+        self.node.blocking(end).await
+    }
+
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         if self.node.store.is_stuck() {
             return Ok(vec![format!(
@@ -591,6 +613,7 @@ impl IpfsConnector for Embedded {
         }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         warnings.extend(self.node.files_warning());
+        warnings.extend(self.node.own.imports.warning());
         warnings.extend(self.node.own.denied.warnings());
         if let Some(host) = &self.node.sources.outside
             && host.announces_late().await.map_err(ConnectorError::Unavailable)?

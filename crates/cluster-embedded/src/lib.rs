@@ -27,6 +27,7 @@ mod files;
 mod frames;
 mod grace;
 pub mod identity;
+mod imports;
 mod listing;
 mod lost;
 mod marker;

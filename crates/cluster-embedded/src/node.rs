@@ -48,6 +48,7 @@ pub(crate) struct Own {
     /// Held while the mutable file system is changed.
     pub(crate) editing: Arc<tokio::sync::Mutex<crate::files::lineage::Run>>,
     pub(crate) files_damage: parking_lot::Mutex<crate::files::damage::FilesDamage>,
+    pub(crate) imports: crate::imports::Imports,
     /// Held while blocks are removed. Callers wait for it here, where they take no thread.
     pub(crate) removing: Arc<tokio::sync::RwLock<()>>,
     /// Held while a report looks at the disks.

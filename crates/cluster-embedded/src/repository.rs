@@ -6,6 +6,7 @@
 use crate::config::EmbeddedConfig;
 use crate::disks::{Accept, open_blocks};
 use crate::fetch::unwalkable;
+use crate::imports::Imports;
 use crate::listing::each_pin;
 use crate::marker;
 use crate::pins::{Held, Pins};
@@ -31,6 +32,7 @@ const PIECE_BYTES: usize = 1 << 20;
 pub struct Repository {
     store: Blockstore,
     pins: Pins,
+    imports: Imports,
 }
 
 impl Repository {
@@ -48,9 +50,10 @@ impl Repository {
         store: Arc<dyn Datastore>,
         accept: Accept,
     ) -> Result<Self, StartError> {
-        let blocks =
-            open_blocks(config, folder, &store, accept).map_err(|reason| StartError { component: "embedded", reason });
-        Ok(Self { store: blocks?, pins: Pins::new(store) })
+        let failed = |reason| StartError { component: "embedded", reason };
+        let blocks = open_blocks(config, folder, &store, accept).map_err(failed)?;
+        let imports = Imports::open(folder).map_err(|error| failed(error.to_string()))?;
+        Ok(Self { store: blocks, pins: Pins::new(store), imports })
     }
 
     /// Opens the folder as it is, also if the datastore describes another one, and builds the index from its segments.
@@ -97,14 +100,33 @@ impl Repository {
         self.store.bytes()
     }
 
-    /// Whether the root is already pinned in this way, or pinned recursively although a direct pin would be enough.
+    /// Whether the root is already pinned in this way, or pinned recursively although a direct pin would be enough. It
+    /// reads all of its blocks, because the source of an import is often deleted next.
     ///
     /// # Errors
     /// When the pins cannot be read.
     pub fn holds(&self, pin: &IpfsPin) -> Result<bool, ConnectorError> {
         let held = self.pins.get(&pin.cid).map_err(BlockError::from)?;
         let is_better = |held: &Held| pin.status == IpfsPinStatus::Direct && held.status == IpfsPinStatus::Recursive;
-        Ok(held.is_some_and(|held| !held.is_damaged && (held.satisfies(depth_of(pin)) || is_better(&held))))
+        let is_pinned =
+            held.is_some_and(|held| !held.is_damaged && (held.satisfies(depth_of(pin)) || is_better(&held)));
+        Ok(is_pinned && self.check(std::slice::from_ref(pin)).is_ok())
+    }
+
+    /// Keeps these roots durably, whatever becomes of their pins, until the cluster's own request takes their place.
+    ///
+    /// # Errors
+    /// When the disk reports an error.
+    pub fn keep(&self, pins: &[IpfsPin]) -> Result<(), ConnectorError> {
+        Ok(self.imports.add(&Vec::from_iter(pins.iter().map(|pin| (pin.cid, depth_of(pin) < 0))))?)
+    }
+
+    /// The opposite of [`keep`](Self::keep).
+    ///
+    /// # Errors
+    /// When the disk reports an error.
+    pub fn release(&self, roots: &[Cid]) -> Result<(), ConnectorError> {
+        Ok(self.imports.end(roots).and_then(|()| self.imports.sync())?)
     }
 
     /// Stores a single block. It is durable as soon as something is pinned.
@@ -121,16 +143,17 @@ impl Repository {
         CarIntake { repository: self, reader: Reader::default(), roots: None, batch: Vec::new(), bytes: 0 }
     }
 
-    /// Checks that all blocks of these pins are stored. Takes 16 to 40 bytes of memory for each block.
+    /// Reads all blocks of these pins. Takes 16 to 40 bytes of memory for each block.
     ///
     /// # Errors
     /// When a block is missing, or its links cannot be read.
     pub fn check(&self, pins: &[IpfsPin]) -> Result<(), ConnectorError> {
+        let mut checker = self.store.checker();
         let mut walk: Option<Walk> = None;
         for pin in pins {
             let root = *pin.cid;
             if pin.status == IpfsPinStatus::Direct {
-                self.store.present(&root)?.ok_or_else(|| not_whole(&root, &root))?;
+                checker.get(&root)?.ok_or_else(|| not_whole(&root, &root))?;
                 continue;
             }
             // Blocks that belong to several pins are checked only once.
@@ -142,11 +165,8 @@ impl Repository {
                 none => none.insert(Walk::new(root)),
             };
             while let Some(cid) = walk.next() {
-                let present = self.store.present(&cid)?.ok_or_else(|| not_whole(&root, &cid))?;
-                if !present.leaf && cid.codec() != dag::RAW {
-                    let data = self.store.get(&cid)?.ok_or(BlockError::Damaged(cid))?;
-                    walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
-                }
+                let data = checker.get(&cid)?.ok_or_else(|| not_whole(&root, &cid))?;
+                walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
             }
         }
         Ok(())
@@ -159,15 +179,16 @@ impl Repository {
     pub fn pin(&self, pins: &[IpfsPin]) -> Result<(), ConnectorError> {
         self.store.sync()?;
         let rows: Vec<(Cid, i32)> = pins.iter().map(|pin| (pin.cid, depth_of(pin))).collect();
-        Ok(self.pins.set_all(&rows).map_err(BlockError::from)?)
+        self.pins.set_all(&rows).map_err(BlockError::from)?;
+        self.keep(pins)
     }
 
-    /// The roots of all pins.
+    /// The roots of all pins and imports.
     ///
     /// # Errors
     /// When the pins cannot be read.
     pub fn roots(&self) -> Result<BTreeSet<Cid>, ConnectorError> {
-        let mut roots = BTreeSet::new();
+        let mut roots = BTreeSet::from_iter(self.imports.all().into_iter().map(|(cid, _)| cid));
         each_pin(&self.pins, &mut |held| {
             roots.insert(held.cid);
             Ok(())

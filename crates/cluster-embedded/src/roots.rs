@@ -88,13 +88,14 @@ impl Node {
         Ok(roots)
     }
 
-    /// Lists the pins, what this peer should pin, and the mutable file system.
+    /// Lists the pins, what this peer should pin, the imported roots, and the mutable file system.
     fn roots(&self, given_up: &BTreeSet<Cid>, root: OnRoot<'_>) -> Result<(), BlockError> {
         listing::each_pin(&self.pins, &mut |held| match held.status {
             IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
             _ => root(Root::Pinned(*held.cid, held.depth)),
         })?;
         self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, given_up, root))?;
+        self.own.imports.to_keep()?.try_for_each(&mut *root)?;
         self.files_to_keep()?.map_or(Ok(()), root)
     }
 }

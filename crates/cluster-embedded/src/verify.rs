@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_types::{Cid, Pin, PinOptions};
+use cluster_types::{Cid, Pin, PinMode, PinOptions};
 use dag::check::{CheckWalk, Checked};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -90,11 +90,14 @@ impl CheckPass for Pass {
         self.node.verify(pin, pace, Some(self.checked.clone())).await.map(Some)
     }
 
-    /// The store notes the damaged blocks, and [`Node::trace_files`] reports them.
+    /// The store notes the damaged blocks, and [`Node::watch_for_damage`] reports them.
     async fn verify_unpinned(&self, pace: Option<Pace>) -> Result<(), ConnectorError> {
-        let root = self.node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await?;
-        let Some(root) = root else { return Ok(()) };
-        self.verify(&Pin::new(root, PinOptions::default()), pace).await.map(drop)
+        let files = self.node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await?;
+        for (root, depth) in self.node.own.imports.all().into_iter().chain(files.map(|root| (root, None))) {
+            let mode = if depth.is_none() { PinMode::Recursive } else { PinMode::Direct };
+            self.verify(&Pin::new(root, PinOptions { mode, ..PinOptions::default() }), pace.clone()).await?;
+        }
+        Ok(())
     }
 }
 
@@ -204,7 +207,8 @@ impl Node {
                 store.try_segments().and(store.check_segments()).and(store.retry_unindexed()).and(node.trace_files())
             };
             let looked = self.blocking(look).await;
-            if let Err(error) = looked.and(self.trace().await) {
+            let traced = self.trace().await;
+            if let Err(error) = looked.and(traced).and(self.blocking(Self::trace_imports).await) {
                 tracing::warn!(%error, "cannot check the blocks of the embedded IPFS node; retrying");
             }
             let took = self.clock.now().mono.saturating_sub(begun);

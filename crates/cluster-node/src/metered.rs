@@ -222,6 +222,14 @@ impl IpfsConnector for Metered {
         self.inner.check_has_pins().await
     }
 
+    fn is_imported(&self, cid: &Cid) -> bool {
+        self.inner.is_imported(cid)
+    }
+
+    async fn end_import(&self, cid: &Cid) -> Result<(), ConnectorError> {
+        self.inner.end_import(cid).await
+    }
+
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         self.inner.warnings().await
     }

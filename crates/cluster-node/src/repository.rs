@@ -147,9 +147,10 @@ impl Repository {
         if let Some(other) = cids.iter().find(|cid| !local.contains(cid)) {
             return Err(RepositoryError::NotLocal(*other));
         }
-        let store = datastore::open(configuration, folder)?;
-        release_roots(&*store, cids)?;
-        Ok(store.close()?)
+        let repository = Self::open(configuration, folder)?;
+        release_roots(&*repository.store, cids)?;
+        repository.node.release(cids)?;
+        repository.close()
     }
 
     fn open_by(
@@ -167,7 +168,7 @@ impl Repository {
         Ok(Self { node: open(config, &folder.embedded(), shared)?, store })
     }
 
-    /// Imports a CAR file, and pins its roots recursively: all of them, or none. If all roots are pinned already, the
+    /// Imports a CAR file, and pins its roots recursively: all of them, or none. If all roots are pinned and whole, the
     /// rest of the file is not read.
     ///
     /// # Errors
@@ -191,6 +192,7 @@ impl Repository {
                 }
                 roots.iter().try_for_each(|root| keep_root(&*self.store, root))?;
                 if self.holds_all(&pins)? {
+                    self.node.keep(&pins)?;
                     pins.iter().for_each(|pin| watcher.holds(pin, false));
                     return Ok(());
                 }
@@ -213,7 +215,7 @@ impl Repository {
     }
 
     /// Imports all pins of a Kubo: recursive pins with all their blocks, direct pins with one block. What is pinned
-    /// here already is not fetched. The blocks of shards are imported without a pin, which the peer adds when it
+    /// and whole here is not fetched. The blocks of shards are imported without a pin, which the peer adds when it
     /// starts.
     ///
     /// `address` is a URL or a multiaddr.
@@ -239,7 +241,10 @@ impl Repository {
             let mut pins = stream::iter(list).map(bring).buffer_unordered(FETCHES_AT_ONCE);
             while let Some((pin, came)) = pins.try_next().await? {
                 match came {
-                    None => watcher.borrow_mut().holds(&pin, false),
+                    None => {
+                        self.node.keep(std::slice::from_ref(&pin))?;
+                        watcher.borrow_mut().holds(&pin, false);
+                    }
                     Some(Ok(_)) if pin.status == IpfsPinStatus::Indirect => {}
                     Some(Ok(bytes)) => fetched.add(pin, bytes, *watcher.borrow_mut())?,
                     Some(Err(trouble)) => {

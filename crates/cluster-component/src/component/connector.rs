@@ -281,6 +281,19 @@ pub trait IpfsConnector: Component {
         Ok(())
     }
 
+    /// Whether the daemon keeps a root that the operator has imported, also after an unpin. By default it does not.
+    fn is_imported(&self, _cid: &Cid) -> bool {
+        false
+    }
+
+    /// Ends [that](Self::is_imported). A pin of the root stays.
+    ///
+    /// # Errors
+    /// When it cannot be stored.
+    async fn end_import(&self, _cid: &Cid) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
     /// What needs the operator's attention, such as a failed disk, one sentence each. By default nothing. While one begins with
     /// [`NOT_KNOWN`](cluster_types::integrity::NOT_KNOWN), other peers do not rely on the copies of this one.
     ///

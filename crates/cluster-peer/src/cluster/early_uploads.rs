@@ -111,10 +111,13 @@ impl MainCluster {
         if is_tracked || is_upload(&*self.parts.store, &cid)? {
             return Err(ClusterError::NotPinned);
         }
+        let connector = &self.parts.connector;
         for mode in [PinMode::Recursive, PinMode::Direct] {
             let pin = Pin::new(cid, PinOptions { mode, ..PinOptions::default() });
-            if self.parts.connector.pin_ls_cid(&pin).await? != IpfsPinStatus::Unpinned {
-                return Ok(release_roots(&*self.parts.store, &[cid]).map(|()| pin)?);
+            if connector.is_imported(&cid) || connector.pin_ls_cid(&pin).await? != IpfsPinStatus::Unpinned {
+                release_roots(&*self.parts.store, &[cid])?;
+                connector.end_import(&cid).await?;
+                return Ok(pin);
             }
         }
         Err(ClusterError::NotPinned)

@@ -64,7 +64,7 @@ impl Reading {
         if let Some(pass) = &self.pass
             && let Err(error) = pass.verify_unpinned(self.pace.clone()).await
         {
-            tracing::warn!(%error, "cannot check the mutable file system");
+            tracing::warn!(%error, "cannot check the imported roots and the mutable file system");
         }
     }
 }

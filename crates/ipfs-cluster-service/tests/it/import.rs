@@ -130,6 +130,55 @@ fn proc_only_imported_roots_that_the_pinset_lacks_are_listed_and_can_be_unpinned
 }
 
 #[test]
+fn proc_an_imported_root_is_kept_until_a_request_for_all_of_it_takes_its_place() {
+    let (places, mut peers) = crate::transfers::cluster(&[&service, &service], |_| {});
+    let home = places[1].path();
+    assert_eq!(peers[0].ctl(&["pin", "add", "--no-status", "--wait", "bafkqaaa"]).code, 0);
+    until(&peers[1], "bafkqaaa", "PINNED");
+    peers[1].stop();
+    let content = |seed| tree::bytes(seed, if seed == 3 { 1_000 } else { 600_000 });
+    let [kept, direct, taken] = [1, 2, 3]
+        .map(|seed| imported(home, &["--car", &written(home, "made.car", &car_of(&content(seed)).1)]).remove(0));
+    std::fs::remove_dir_all(home.join("fjall")).expect("removed");
+    let peer = places[1].start();
+    crate::crdt_cluster::until(&peer, &["health"], |health| health.starts_with("ok"));
+
+    for (root, mode) in [(&direct, "direct"), (&taken, "recursive")] {
+        assert_eq!(peer.ctl(&["pin", "add", "--wait", "--mode", mode, root]).code, 0);
+        assert_eq!(peer.ctl(&["pin", "rm", "--wait", root]).code, 0);
+    }
+    crate::crdt_cluster::until(&peer, &["ipfs", "gc"], |removed| removed.contains(&taken));
+
+    assert!(get(&peer, &format!("/ipfs/{kept}")) == content(1) && get(&peer, &format!("/ipfs/{direct}")) == content(2));
+}
+
+#[test]
+fn proc_damage_in_an_imported_root_is_reported_and_a_repeated_import_heals_it() {
+    let home = tempfile::tempdir().expect("home");
+    init(home.path());
+    let content = tree::bytes(1, 600_000);
+    let file = written(home.path(), "made.car", &car_of(&content).1);
+    let root = imported(home.path(), &["--car", &file]).remove(0);
+    let rot = || {
+        for segment in std::fs::read_dir(home.path().join("embedded/segments")).expect("listed").flatten() {
+            let mut bytes = std::fs::read(segment.path()).expect("read");
+            let Some(at) = bytes.windows(32).position(|it| it == &content[1_000..1_032]) else { continue };
+            bytes[at] ^= 1;
+            std::fs::write(segment.path(), bytes).expect("written");
+        }
+    };
+    rot();
+    assert_eq!(imported(home.path(), &["--car", &file]), [root.clone()]);
+    let peer = Peer::start(home.path());
+    assert!(get(&peer, &format!("/ipfs/{root}")) == content, "the content differs");
+
+    rot();
+
+    assert_eq!(peer.ctl(&["config", "set", "scrub_interval", "2s"]).code, 0);
+    crate::crdt_cluster::until(&peer, &["health"], |health| health.contains(&format!("imported root {root} lacks")));
+}
+
+#[test]
 fn proc_an_imported_root_stays_until_all_members_say_that_it_has_no_pin() {
     let (places, mut peers) = crate::transfers::cluster(&[&service, &service], |_| {});
     let home = places[1].path();
