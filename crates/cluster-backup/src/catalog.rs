@@ -79,7 +79,10 @@ impl Catalog {
             };
             match entries {
                 Some(entries) => catalog.add_listed(name, listed, false, &entries)?,
-                None => unreliable.push((name, listed)),
+                None => {
+                    job.met_damage(format!("{} is damaged or unreadable", pack::path(&name)));
+                    unreliable.push((name, listed));
+                }
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {

@@ -254,10 +254,15 @@ impl BackupComponent {
         let notes_all = matches!(task, Task::Ordered(BackupOrder::Restore(_) | BackupOrder::Prune { .. }, _));
         let note_damage = async || {
             let damaged = job.damaged_packs();
-            if notes_all
-                && !damaged.is_empty()
-                && let Err(error) = history.change_suspects(|packs| packs.extend(damaged)).await
-            {
+            let mut noted = Ok(());
+            if notes_all && !damaged.is_empty() {
+                noted = history.change_suspects(|packs| packs.extend(damaged)).await;
+            }
+            let is_judged = matches!(task, Task::ScheduledPrune) || task.job_kind() == Some(JobKind::BackupVerify);
+            if let Some(damage) = job.first_damage().filter(|_| !is_judged) {
+                noted = noted.and(history.await_check(damage).await);
+            }
+            if let Err(error) = noted {
                 job.note(format!("the cluster cannot remember the damage: {error} (run `backup verify`)")).await;
             }
         };
@@ -309,11 +314,11 @@ impl BackupComponent {
                     is_cautious: keep.is_none(),
                     is_dry_run: *is_dry_run,
                 };
-                prune::run(job, history, order).await
+                self.prune(job, config, history, order).await
             }
             Task::ScheduledPrune => {
                 let order = prune::Order { retention: retention(config, None)?, is_cautious: true, is_dry_run: false };
-                prune::run(job, history, order).await
+                self.prune(job, config, history, order).await
             }
             Task::Ordered(BackupOrder::Restore(order), options @ BackupOptions { only_node: Some(peer), .. }) => {
                 let RestoreOrder { backup, at, is_dry_run, .. } = (**order).clone();
@@ -339,9 +344,32 @@ impl BackupComponent {
             }
             Task::Ordered(BackupOrder::Restore(order), options) => {
                 rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
-                restore::run(job, history, (rpc, &*self.parts.adder), order, *options).await
+                // It must also work while most members are lost.
+                let caught_up = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await;
+                restore::run(job, history, (rpc, &*self.parts.adder), order, *options).await?;
+                caught_up.or_else(|error| match order.is_dry_run {
+                    true => Ok(()),
+                    false => Err(Error::Invalid(format!(
+                        "the restore has ended, but another member can have removed some of its pins, so repeat it: {error}"
+                    ))),
+                })
             }
         }
+    }
+
+    /// A peer that is cut off can have an outdated retention, and miss the damage and the restores of others.
+    async fn prune(
+        &self,
+        job: &Job,
+        config: &BackupConfig,
+        history: &History<PeerMemory>,
+        order: prune::Order,
+    ) -> Result<()> {
+        self.parts.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
+        if *self.config.get() != *config {
+            return Err(Error::Conflict("the settings of the backups have just changed".into()));
+        }
+        prune::run(job, history, order).await
     }
 
     async fn create(

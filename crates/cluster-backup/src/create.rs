@@ -10,6 +10,7 @@ use crate::manifest::{
     VERSIONS_INCOMPLETE,
 };
 use crate::nodes::{self, Gathered, SavedFiles};
+use crate::pack;
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::partial::Absent;
 use crate::retired;
@@ -168,9 +169,15 @@ pub(crate) async fn run(
 
 /// Returns the suspect packs of all places. The location need not have them.
 async fn retire_suspects(job: &Job, history: &History<impl Memory>) -> Result<BTreeSet<String>> {
-    let suspects = history.read().await?.all_suspects();
+    let remembered = history.read().await?;
+    let suspects = remembered.all_suspects();
+    let judged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
     if !suspects.is_empty() {
         let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
+        if let Some(name) = suspects.difference(&judged).find(|name| packs.contains_key(*name)) {
+            // This backup ends the suspicion, which says nothing about the earlier ones.
+            history.await_check(&format!("{} is damaged", pack::path(name))).await?;
+        }
         for name in suspects.iter().filter(|name| packs.contains_key(*name) && !retired.contains_key(*name)) {
             retired::retire(&job.bucket, name).await?;
         }

@@ -7,7 +7,7 @@
 //! backup/at/PLACE/checked      the result of the last check
 //! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
 //! backup/at/PLACE/suspect      the packs that jobs have found damaged since the last backup. The next one retires them
-//! backup/at/PLACE/failed/JOB   the error of the last job of a kind
+//! backup/at/PLACE/failed/JOB   the error of the last job of a kind. That of a check also stands for damage that awaits one
 //! backup/restore               when a restore of everything began that has not ended
 //! backup/restore-of            the ID of its backup
 //! backup/restorable            the pins without a copy whose content the backups have
@@ -223,6 +223,11 @@ impl Remembered {
         let own = self.checked(place).unwrap_or_default();
         let later = self.checks().filter(|other| other.number >= own.number).flat_map(|other| other.damaged);
         later.filter(|id| is_there(id)).chain(own.damaged).collect()
+    }
+
+    /// Whether the last check of any place has failed, or a job has met damage since.
+    pub(crate) fn awaits_check(&self) -> bool {
+        self.below::<String>(AT).any(|(key, _)| key.ends_with(Kind::Check.name()))
     }
 
     pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
@@ -472,6 +477,12 @@ impl<M: Memory> History<M> {
 
     pub(crate) async fn set_failure(&self, kind: Kind, error: Option<String>) -> Result<()> {
         self.change(vec![edit(key_at(&self.place, kind.name()), error)]).await
+    }
+
+    /// The next check replaces this by its verdict.
+    pub(crate) async fn await_check(&self, damage: &str) -> Result<()> {
+        let problem = format!("the backups have damage: {damage} (run `ipfs-cluster-ctl backup verify`)");
+        self.set_failure(Kind::Check, Some(problem)).await
     }
 
     pub(crate) async fn set_plan(&self, place: &str, plan: Option<Plan>) -> Result<()> {

@@ -9,7 +9,7 @@ use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::RpcError;
 use cluster_types::backup::{BackupReport, BackupTotals};
 use cluster_types::{Pin, Timestamp};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -37,6 +37,8 @@ pub(crate) struct Job {
     expected_pins: Cell<u64>,
     /// The objects that were reported.
     damaged: RefCell<BTreeSet<String>>,
+    /// The first damage that the job has met, also if it could work around it.
+    first_damage: OnceCell<String>,
     pub(crate) found_damage: Notify,
 }
 
@@ -59,6 +61,7 @@ impl Job {
             totals: Cell::default(),
             expected_pins: Cell::default(),
             damaged: RefCell::default(),
+            first_damage: OnceCell::new(),
             found_damage: Notify::new(),
         }
     }
@@ -120,10 +123,26 @@ impl Job {
     /// Reports each object once.
     pub(crate) async fn object_damaged(&self, name: String, error: impl Into<String>) {
         if self.damaged.borrow_mut().insert(name.clone()) {
+            let error = error.into();
+            // Each job looks at the manifests, and an unfinished backup has none.
+            if !name.ends_with(manifest::MANIFEST) {
+                self.met_damage(format!("{name} {error}"));
+            }
             self.count(|totals| totals.objects_damaged += 1);
             self.found_damage.notify_one();
-            self.report(BackupReport::Object { name, error: error.into() }).await;
+            self.report(BackupReport::Object { name, error }).await;
         }
+    }
+
+    /// Only a check can say which backups this concerns.
+    pub(crate) fn met_damage(&self, damage: String) {
+        if self.first_damage.set(damage).is_ok() {
+            self.found_damage.notify_one();
+        }
+    }
+
+    pub(crate) fn first_damage(&self) -> Option<&String> {
+        self.first_damage.get()
     }
 
     /// The names of the packs among them.

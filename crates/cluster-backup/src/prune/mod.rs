@@ -5,7 +5,7 @@ mod packs;
 
 use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
-use crate::history::{History, Memory};
+use crate::history::{History, Memory, Remembered};
 use crate::job::Job;
 use crate::manifest::{self, ABSENT, Flaw, PINS, STARTED, Stored};
 use crate::partial::Absent;
@@ -50,7 +50,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let remembered = history.read().await?;
     let damaged = survey.damaged(&remembered);
     let mut retained = retained(job, all, &damaged, order).await;
-    let mut doubted = relying_on(job, &catalog, all, &remembered.all_suspects()).await?;
+    let mut doubted = relying_on(job, &catalog, all, &remembered).await?;
     doubted.extend(remembered.checks().flat_map(|checked| checked.damaged));
     retained.extend(order.retention.kept(&describe(all, &doubted)));
     let restored = remembered.restore_of();
@@ -129,8 +129,13 @@ fn describe<'a>(all: &'a [Stored], damaged: &[String]) -> Vec<Finished<'a>> {
 }
 
 /// The backups that need a block of a suspect pack. No check may have judged them yet.
-async fn relying_on(job: &Job, catalog: &Catalog, all: &[Stored], suspects: &BTreeSet<String>) -> Result<Vec<String>> {
-    let is_doubted = Vec::from_iter(catalog.packs().iter().map(|pack| suspects.contains(&pack.name)));
+async fn relying_on(job: &Job, catalog: &Catalog, all: &[Stored], remembered: &Remembered) -> Result<Vec<String>> {
+    let suspects = remembered.all_suspects();
+    // A backup retires the suspects. Otherwise such packs are only left over from a prune.
+    let doubts_retired = remembered.awaits_check();
+    let is_doubted = Vec::from_iter(
+        catalog.packs().iter().map(|pack| pack.is_unreliable && doubts_retired || suspects.contains(&pack.name)),
+    );
     let mut relying = Vec::new();
     if !is_doubted.contains(&true) {
         return Ok(relying);

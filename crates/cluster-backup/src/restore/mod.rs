@@ -146,6 +146,10 @@ async fn restore_pins(
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
         current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;
     }
+    if job.totals().pins_failed > 0 {
+        // A missing one calls for another backup.
+        verify::list_packs(job).await?;
+    }
     if is_search(order) && !has_match {
         return Err(no_match(backup));
     }

@@ -237,6 +237,9 @@ impl Restorer<'_> {
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
         drop(claim);
+        if let (Some(lack), Content::Whole) = (&lack, content) {
+            self.job.met_damage(lack.clone());
+        }
         let replaced = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { Vec::new() };
         // If the backup does not say which it is, a pin that exists has its own history.
         if lack.is_some() && (content == Content::Whole || content == Content::Lacking && !existed) {

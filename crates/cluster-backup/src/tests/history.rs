@@ -380,6 +380,23 @@ async fn a_backup_that_needs_a_suspect_pack_replaces_no_whole_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pack_stays_suspect_for_a_prune_after_a_backup_has_retired_it() {
+    let world = World::with(&[1]);
+    let whole = world.create(1).await.unwrap().id;
+    world.set(&[2]);
+    world.create(1).await.unwrap();
+    let last = world.names("packs").await.pop().unwrap();
+    let name = crate::pack::name_in(&last).unwrap().to_owned();
+    world.history().change_suspects(|packs| packs.extend([name])).await.unwrap();
+    world.blocks.borrow_mut().remove(&super::world::block(2, 0).0);
+    world.create(1).await.unwrap();
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.finished().await[0], whole);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_whose_packs_have_moved_without_them_are_missed_at_the_new_address() {
     let world = World::with(&[1]);
     let id = world.create(1).await.unwrap().id;

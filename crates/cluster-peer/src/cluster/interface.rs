@@ -386,7 +386,8 @@ impl Reports for MainCluster {
     }
 
     async fn catch_up(&self) -> Result<(), ClusterError> {
-        self.await_missed_changes().await
+        self.await_missed_changes().await?;
+        self.load_settings()
     }
 
     async fn take_changes(&self, member: PeerId) -> Result<bool, ClusterError> {

@@ -71,6 +71,41 @@ fn proc_another_raft_peer_takes_the_backups_over() {
 }
 
 #[test]
+fn proc_a_peer_that_can_lack_changes_prunes_nothing_and_promises_no_restore() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut cluster = Cluster::start("crdt", 3, &in_folder(folder.path()));
+    cluster.add(1, 1_000, "--name=first");
+    (0..2).for_each(|_| drop(cluster.ctl(0, "backup create")));
+    cluster.peers.drain(1..).for_each(|mut peer| peer.kill());
+
+    for command in [&["backup", "prune", "--keep", "1"][..], &["backup", "restore"]] {
+        let run = cluster.peers[0].ctl(command);
+        assert!(run.code != 0 && format!("{run:?}").contains("can lack changes"), "{run:?}");
+    }
+    assert_eq!(cluster.ctl(0, "backup ls").matches("| complete |").count(), 2);
+}
+
+#[test]
+fn proc_damage_that_a_restore_has_met_is_a_problem_until_a_check_has_judged_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = cluster.add(1, 1_000, "--name=first");
+    let cid = cid_of(&files);
+    cluster.ctl(0, "backup create");
+    cluster.ctl(0, &format!("pin rm --wait {cid}"));
+    let packs = fs::read_dir(folder.path().join("packs")).expect("listed").flatten();
+    packs.for_each(|pack| fs::remove_file(pack.path()).expect("removed"));
+    cluster.ctl(3, &format!("backup restore {cid}"));
+    cluster.ctl(0, &format!("pin rm {cid}"));
+
+    cluster.ctl(0, "backup create");
+
+    until(&cluster.peers[0], &["health"], |health| health.contains("the backups have damage"));
+    cluster.ctl(3, "backup verify");
+    until(&cluster.peers[0], &["health"], |it| it.contains("are damaged, such as") && !it.contains("have damage"));
+}
+
+#[test]
 fn proc_lost_content_is_found_in_the_backups_and_repaired_on_request() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut cluster = Cluster::start("crdt", 2, &Vec::new());
