@@ -329,7 +329,7 @@ impl IpfsConnector for Embedded {
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         // An unpin can follow before the next look at all imports.
-        if self.node.own.imports.get(&pin.cid).is_some() {
+        if self.node.own.imports.contains(&pin.cid) {
             let cid = pin.cid;
             let _the_next_look_retries = self.node.blocking(move |node| node.hand_over_imports([cid])).await;
         }
@@ -584,7 +584,7 @@ impl IpfsConnector for Embedded {
     }
 
     fn is_imported(&self, cid: &Cid) -> bool {
-        self.node.own.imports.get(cid).is_some()
+        self.node.own.imports.contains(cid)
     }
 
     async fn end_import(&self, cid: &Cid) -> Result<(), ConnectorError> {

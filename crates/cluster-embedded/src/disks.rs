@@ -111,6 +111,17 @@ pub(crate) fn find_absent<'a>(
     Ok(config.disks.iter().map(|disk| disk.path.as_str()).find(is_absent))
 }
 
+/// Whether a listed disk has the segments and the marker of another node.
+pub(crate) fn has_foreign_blocks(config: &EmbeddedConfig, folder: &Path) -> bool {
+    let marker = |folder: &Path| std::fs::read(folder.join(MARKER)).unwrap_or_default().trim_ascii().to_vec();
+    let is_foreign = |id: Vec<u8>| !id.is_empty() && id != marker(folder);
+    config
+        .disks
+        .iter()
+        .map(|disk| Path::new(&disk.path))
+        .any(|disk| is_foreign(marker(disk)) && has_segments(&disk.join(SEGMENTS)))
+}
+
 /// Whether a disk has segments, or does not say. If the node `has_run` before, one without a marker can be unmounted.
 fn can_have_blocks(calls: &Calls, disk: &Path, has_run: bool) -> bool {
     let marker = disk.join(MARKER);

@@ -1,29 +1,42 @@
-//! The roots of `embedded import`, until the cluster's own request takes their place or the operator unpins them. A pin row
+//! The roots of `embedded import`, until a request of the pinset takes their place or the operator unpins them. A pin row
 //! cannot keep them: it is lost with the datastore, and follows any pin of the same CID, such as a tenant's or a direct one.
 //!
-//! The file has a line for each change: `r CID` (recursive), `d CID` (direct), or `- CID` (ended). Other lines are the remains
-//! of an interrupted write.
+//! The file has a line for each change: `r SECONDS CID` (recursive) or `d SECONDS CID` (direct) with the Unix time of the import, or
+//! `- CID` (ended). Other lines are the remains of an interrupted write.
 
 use crate::node::Node;
 use crate::store::{BlockError, Root};
+use cluster_component::errors::ConnectorError;
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::tasks::lock_blocking;
-use cluster_types::{Cid, Owner, Pin, PinType};
+use cluster_types::{Cid, Owner, Pin, PinType, Timestamp};
 use dag::check::Checked;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
 const NAME: &str = "imported";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Import {
+    is_recursive: bool,
+    /// Unix seconds, as the pinset rounds its times.
+    at: i64,
+}
 
 /// The imported roots. Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct Imports {
     path: PathBuf,
-    /// Whether each is recursive. This lock is held while the file is written.
-    roots: Mutex<BTreeMap<Cid, bool>>,
+    /// This lock is held while the file is written.
+    roots: Mutex<BTreeMap<Cid, Import>>,
+    /// Whether the peer has the changes of the pinset that it has missed before its start.
+    has_caught_up: AtomicBool,
     /// How often the store had noticed damage when the last search began, and the roots that lack a block.
     damage: Mutex<(Option<u64>, Vec<Cid>)>,
 }
@@ -36,20 +49,24 @@ impl Imports {
             read => read.map_err(failed)?,
         };
         let roots = read(&bytes);
-        let shorter = lines(roots.iter().map(|(cid, is_recursive)| (*cid, Some(*is_recursive))));
+        let shorter = lines(roots.iter().map(|(cid, import)| (*cid, Some(*import))));
         if shorter.len() < bytes.len() / 2 {
             let _the_next_start_retries = file::replace(&path, shorter.as_bytes(), PRIVATE);
         }
-        Ok(Self { path, roots: Mutex::new(roots), damage: Mutex::default() })
+        Ok(Self { path, roots: Mutex::new(roots), has_caught_up: AtomicBool::new(false), damage: Mutex::default() })
     }
 
-    /// Adds roots durably, each with whether it is recursive.
+    /// Adds roots, each with whether it is recursive. That is durable after [`sync`](Self::sync). No peer runs then, so the
+    /// time is that of the system.
     pub(crate) fn add(&self, added: &[(Cid, bool)]) -> Result<(), BlockError> {
+        let at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() as i64);
         let mut roots = self.roots.lock();
-        let is_new = |(cid, is_recursive): &(Cid, bool)| roots.get(cid).is_none_or(|known| known < is_recursive);
-        let added = Vec::from_iter(added.iter().copied().filter(is_new));
+        let is_new =
+            |(cid, is_recursive): &&(Cid, bool)| roots.get(cid).is_none_or(|it| *is_recursive && !it.is_recursive);
+        let added =
+            Vec::from_iter(added.iter().filter(is_new).map(|&(cid, is_recursive)| (cid, Import { is_recursive, at })));
         if !added.is_empty() {
-            self.append(&lines(added.iter().map(|(cid, it)| (*cid, Some(*it)))))?.sync_data().map_err(failed)?;
+            self.append(&lines(added.iter().map(|(cid, import)| (*cid, Some(*import)))))?;
             roots.extend(added);
         }
         Ok(())
@@ -73,15 +90,14 @@ impl Imports {
         }
     }
 
-    /// Whether a root is imported recursively. `None` if it is not imported.
-    pub(crate) fn get(&self, cid: &Cid) -> Option<bool> {
-        lock_blocking(&self.roots).get(cid).copied()
+    pub(crate) fn contains(&self, cid: &Cid) -> bool {
+        lock_blocking(&self.roots).contains_key(cid)
     }
 
     /// All roots, each with how many levels of links it includes. `None`: all.
     pub(crate) fn all(&self) -> Vec<(Cid, Option<u32>)> {
         let roots = lock_blocking(&self.roots);
-        roots.iter().map(|(cid, is_recursive)| (*cid, (!is_recursive).then_some(0))).collect()
+        roots.iter().map(|(cid, import)| (*cid, (!import.is_recursive).then_some(0))).collect()
     }
 
     /// What a collection must keep. A root that has ended does not return after that.
@@ -95,7 +111,7 @@ impl Imports {
 
     pub(crate) fn warning(&self) -> Option<String> {
         let damaged = self.damage.lock().1.clone();
-        let first = damaged.iter().find(|root| self.get(root).is_some())?;
+        let first = damaged.iter().find(|root| self.contains(root))?;
         Some(format!(
             "the imported root {first} lacks a block (bring its disk back, import it again, or unpin \
              it with `ipfs-cluster-service embedded rm`)"
@@ -103,33 +119,62 @@ impl Imports {
     }
 
     /// The empty line ends one that was not written whole.
-    fn append(&self, lines: &str) -> Result<File, BlockError> {
+    fn append(&self, lines: &str) -> Result<(), BlockError> {
         let append = || {
             if !self.path.try_exists()? {
                 file::replace(&self.path, b"", PRIVATE)?;
             }
-            let mut file = File::options().append(true).open(&self.path)?;
-            file.write_all(format!("\n{lines}").as_bytes()).map(|()| file)
+            File::options().append(true).open(&self.path)?.write_all(format!("\n{lines}").as_bytes())
         };
         append().map_err(failed)
     }
 }
 
-impl Node {
-    /// Ends those of these imports whose content the cluster's own request has.
-    pub(crate) fn hand_over_imports(&self, cids: impl IntoIterator<Item = Cid>) -> Result<(), BlockError> {
-        let Some(wanted) = &self.own.wanted else { return Ok(()) };
-        let is_taken = |cid: &Cid| {
-            let Some(is_recursive) = self.own.imports.get(cid) else { return false };
-            let covers = |pin: &Pin| !is_recursive || pin.max_depth < 0 && pin.kind == PinType::Data;
-            wanted.pinset.requests(cid).is_ok_and(|requests| requests.by_owner.get(&Owner::SHARED).is_some_and(covers))
+impl Import {
+    /// Whether a request takes its place: the shared one, or any for which the import has only supplied the content. One from
+    /// before the import can have been removed while the peer was stopped.
+    fn is_replaced_by(self, (owner, request): (&Owner, &Pin), has_caught_up: bool, now: Timestamp) -> bool {
+        let covers = !self.is_recursive || request.max_depth < 0 && request.kind == PinType::Data;
+        let made_at = request.timestamp.unix_secs();
+        let counts = if *owner == Owner::SHARED {
+            has_caught_up || made_at > self.at
+        } else {
+            has_caught_up && made_at < self.at
         };
-        self.own.imports.end(&Vec::from_iter(cids.into_iter().filter(is_taken)))
+        covers && counts && !request.is_expired(now)
+    }
+}
+
+impl Node {
+    /// Ends those of these imports whose place a request has taken.
+    pub(crate) fn hand_over_imports(&self, cids: impl IntoIterator<Item = Cid>) -> Result<(), BlockError> {
+        let (Some(wanted), imports) = (&self.own.wanted, &self.own.imports) else { return Ok(()) };
+        let has_caught_up = imports.has_caught_up.load(Ordering::SeqCst);
+        let is_taken = |cid: &Cid| {
+            let Some(import) = imports.roots.lock().get(cid).copied() else { return false };
+            let replaces = |request: (&Owner, &Pin)| import.is_replaced_by(request, has_caught_up, self.clock.now().wall);
+            wanted.pinset.requests(cid).is_ok_and(|requests| requests.by_owner.iter().any(replaces))
+        };
+        imports.end(&Vec::from_iter(cids.into_iter().filter(is_taken)))
     }
 
-    /// Hands over what the pinset has. Searches the others for missing blocks after a start, after new damage, and as long as
-    /// there is any.
-    pub(crate) fn trace_imports(&self) -> Result<(), BlockError> {
+    /// Hands over what the pinset has, and looks for damage in the rest.
+    pub(crate) async fn look_at_imports(self: &Arc<Self>) -> Result<(), ConnectorError> {
+        let imports = &self.own.imports;
+        if lock_blocking(&imports.roots).is_empty() {
+            return Ok(());
+        }
+        if !imports.has_caught_up.load(Ordering::SeqCst)
+            && let Some(peer) = self.gc_roots()
+            && peer.update_settings().await
+        {
+            imports.has_caught_up.store(true, Ordering::SeqCst);
+        }
+        self.blocking(Self::trace_imports).await
+    }
+
+    /// Searches after a start, after new damage, and as long as there is any.
+    fn trace_imports(&self) -> Result<(), BlockError> {
         let imports = &self.own.imports;
         self.hand_over_imports(imports.all().into_iter().map(|(cid, _)| cid))?;
         let damages = Some(self.store.damages());
@@ -145,25 +190,25 @@ impl Node {
     }
 }
 
-fn read(bytes: &[u8]) -> BTreeMap<Cid, bool> {
+fn read(bytes: &[u8]) -> BTreeMap<Cid, Import> {
     let mut roots = BTreeMap::new();
-    for (kind, cid) in String::from_utf8_lossy(bytes).lines().filter_map(|line| line.split_once(' ')) {
-        match (kind, cid.parse()) {
-            ("r" | "d", Ok(cid)) => _ = roots.insert(cid, kind == "r"),
-            ("-", Ok(cid)) => _ = roots.remove(&cid),
+    for line in String::from_utf8_lossy(bytes).lines() {
+        let Some((words, Ok(cid))) = line.rsplit_once(' ').map(|(words, cid)| (words, cid.parse())) else { continue };
+        match words.split_once(' ').map(|(kind, at)| (kind, at.parse())) {
+            Some((kind @ ("r" | "d"), Ok(at))) => _ = roots.insert(cid, Import { is_recursive: kind == "r", at }),
+            None if words == "-" => _ = roots.remove(&cid),
             _ => {}
         }
     }
     roots
 }
 
-fn lines(changes: impl Iterator<Item = (Cid, Option<bool>)>) -> String {
-    let kind = |is_recursive| match is_recursive {
-        Some(true) => "r",
-        Some(false) => "d",
-        None => "-",
+fn lines(changes: impl Iterator<Item = (Cid, Option<Import>)>) -> String {
+    let line = |(cid, import)| match import {
+        Some(Import { is_recursive, at }) => format!("{} {at} {cid}\n", if is_recursive { 'r' } else { 'd' }),
+        None => format!("- {cid}\n"),
     };
-    changes.map(|(cid, is_recursive)| format!("{} {cid}\n", kind(is_recursive))).collect()
+    changes.map(line).collect()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -177,9 +222,28 @@ mod tests {
     use cluster_testkit::chance::numbered_cid;
 
     #[test]
+    fn only_a_current_request_for_all_of_an_import_takes_its_place() {
+        let import = Import { is_recursive: true, at: 100 };
+        let at = |seconds| Timestamp::from_unix(seconds, 0);
+        let made = |seconds| Pin { timestamp: at(seconds), ..Pin::new(numbered_cid(1), Default::default()) };
+        let replaces =
+            |owner: &Owner, pin: &Pin| [false, true].map(|it| import.is_replaced_by((owner, pin), it, at(200)));
+        let tenant = Owner::user("ann");
+        let mut expired = made(50);
+        expired.options.expire_at = at(150);
+
+        assert_eq!([50, 150].map(|time| replaces(&Owner::SHARED, &made(time))), [[false, true], [true, true]]);
+        assert_eq!([50, 150].map(|time| replaces(&tenant, &made(time))), [[false, true], [false, false]]);
+        assert_eq!(
+            [expired, Pin { max_depth: 0, ..made(150) }].map(|pin| replaces(&Owner::SHARED, &pin)),
+            [[false; 2]; 2]
+        );
+    }
+
+    #[test]
     fn a_write_that_is_cut_anywhere_costs_no_other_root() {
         let [kept, ended, cut, later] = [1, 2, 3, 4].map(numbered_cid);
-        let line = format!("r {cut}");
+        let line = format!("r 1 {cut}");
         for length in 0..line.len() {
             let folder = tempfile::tempdir().expect("a folder");
             let imports = Imports::open(folder.path()).expect("opened");

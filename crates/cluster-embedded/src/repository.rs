@@ -69,6 +69,11 @@ impl Repository {
                  ipfs_connector.embedded.disks"
             )));
         }
+        // Only the folder of that peer knew its imported roots and its mutable file system.
+        if crate::disks::has_foreign_blocks(config, folder) {
+            let noted = std::fs::create_dir_all(folder).and_then(|()| cluster_component::pins_lost::note_older(folder));
+            noted.map_err(|error| failed(error.to_string()))?;
+        }
         marker::forget_folder(&store).map_err(|error| failed(error.to_string()))?;
         let rebuilt = Self::open_with(config, folder, store, Accept::AnyBlocks)?;
         if let Some((disk, reason)) = rebuilt.store.disk_states().into_iter().find_map(|(disk, state)| match state {
@@ -113,7 +118,8 @@ impl Repository {
         Ok(is_pinned && self.check(std::slice::from_ref(pin)).is_ok())
     }
 
-    /// Keeps these roots durably, whatever becomes of their pins, until the cluster's own request takes their place.
+    /// Keeps these roots, whatever becomes of their pins, until a request takes their place. That is durable after the next
+    /// [`pin`](Self::pin), or [`close`](Self::close).
     ///
     /// # Errors
     /// When the disk reports an error.
@@ -180,7 +186,8 @@ impl Repository {
         self.store.sync()?;
         let rows: Vec<(Cid, i32)> = pins.iter().map(|pin| (pin.cid, depth_of(pin))).collect();
         self.pins.set_all(&rows).map_err(BlockError::from)?;
-        self.keep(pins)
+        self.keep(pins)?;
+        Ok(self.imports.sync()?)
     }
 
     /// The roots of all pins and imports.
@@ -201,7 +208,7 @@ impl Repository {
     /// # Errors
     /// When the disk reports an error.
     pub fn close(self) -> Result<(), ConnectorError> {
-        Ok(self.store.close()?)
+        Ok(self.imports.sync().and(self.store.close())?)
     }
 }
 

@@ -65,7 +65,7 @@ impl Node {
         self.blocking(work).await
     }
 
-    fn gc_roots(&self) -> Option<&GcRootsPort> {
+    pub(crate) fn gc_roots(&self) -> Option<&GcRootsPort> {
         self.own.wanted.as_ref()?.gc_roots.as_ref()
     }
 

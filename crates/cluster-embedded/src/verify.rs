@@ -90,14 +90,21 @@ impl CheckPass for Pass {
         self.node.verify(pin, pace, Some(self.checked.clone())).await.map(Some)
     }
 
-    /// The store notes the damaged blocks, and [`Node::watch_for_damage`] reports them.
-    async fn verify_unpinned(&self, pace: Option<Pace>) -> Result<(), ConnectorError> {
-        let files = self.node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await?;
-        for (root, depth) in self.node.own.imports.all().into_iter().chain(files.map(|root| (root, None))) {
+    /// The store notes the damaged blocks. Not every missing one is lost, so the searches for warnings decide.
+    async fn verify_unpinned(&self, pace: Option<Pace>) -> Vec<String> {
+        let node = &self.node;
+        let mut problems = Vec::new();
+        let files = node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await;
+        for (root, depth) in node.own.imports.all().into_iter().chain(files.ok().flatten().map(|root| (root, None))) {
             let mode = if depth.is_none() { PinMode::Recursive } else { PinMode::Direct };
-            self.verify(&Pin::new(root, PinOptions { mode, ..PinOptions::default() }), pace.clone()).await?;
+            let read = self.verify(&Pin::new(root, PinOptions { mode, ..PinOptions::default() }), pace.clone()).await;
+            problems
+                .extend(read.err().filter(|_| problems.is_empty()).map(|error| format!("cannot read {root}: {error}")));
         }
-        Ok(())
+        let searched = node.blocking(Node::trace_files).await.and(node.look_at_imports().await);
+        problems.extend(searched.err().map(|error| error.to_string()));
+        problems.extend(node.files_warning().into_iter().chain(node.own.imports.warning()));
+        problems
     }
 }
 
@@ -208,7 +215,7 @@ impl Node {
             };
             let looked = self.blocking(look).await;
             let traced = self.trace().await;
-            if let Err(error) = looked.and(traced).and(self.blocking(Self::trace_imports).await) {
+            if let Err(error) = looked.and(traced).and(self.look_at_imports().await) {
                 tracing::warn!(%error, "cannot check the blocks of the embedded IPFS node; retrying");
             }
             let took = self.clock.now().mono.saturating_sub(begun);

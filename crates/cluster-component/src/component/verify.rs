@@ -19,13 +19,10 @@ pub trait CheckPass: Send + Sync {
     /// When the daemon cannot be asked.
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError>;
 
-    /// Reads and hashes what the daemon keeps for its users without a pin. Damage in that is one of its
-    /// [warnings](super::IpfsConnector::warnings). By default there is nothing to read.
-    ///
-    /// # Errors
-    /// When it cannot be read.
-    async fn verify_unpinned(&self, _pace: Option<Pace>) -> Result<(), ConnectorError> {
-        Ok(())
+    /// Reads and hashes what the daemon keeps for its users without a pin, and returns what is wrong with it, one sentence each.
+    /// Damage is also one of its [warnings](super::IpfsConnector::warnings). By default there is nothing to read.
+    async fn verify_unpinned(&self, _pace: Option<Pace>) -> Vec<String> {
+        Vec::new()
     }
 }
 

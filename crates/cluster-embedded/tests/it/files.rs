@@ -130,10 +130,10 @@ async fn a_scrub_finds_a_rotten_block_of_the_files() {
     files.edit(vec!["a".into()], Edit::Link { cid, parents: false, force: false }).await.expect("linked");
     flip(&made, &blocks[0]);
 
-    Arc::clone(&made.node).check_pass().expect("a pass").verify_unpinned(None).await.expect("read");
+    let problems = Arc::clone(&made.node).check_pass().expect("a pass").verify_unpinned(None).await;
 
-    until(&made, async || made.node.warnings().await.expect("listed").concat().contains("file system is damaged"))
-        .await;
+    assert!(problems.concat().contains("file system is damaged"), "{problems:?}");
+    assert!(made.node.warnings().await.expect("listed").contains(&problems[0]));
 }
 
 #[tokio::test]

@@ -59,13 +59,9 @@ impl Reading {
         Self { pace: Some(pace), pass: None }
     }
 
-    /// A failure does not end a scrub, which would then never get to the pins again.
-    pub(super) async fn verify_unpinned(&self) {
-        if let Some(pass) = &self.pass
-            && let Err(error) = pass.verify_unpinned(self.pace.clone()).await
-        {
-            tracing::warn!(%error, "cannot check the imported roots and the mutable file system");
-        }
+    pub(super) async fn verify_unpinned(&self) -> Vec<String> {
+        let Some(pass) = &self.pass else { return Vec::new() };
+        pass.verify_unpinned(self.pace.clone()).await
     }
 }
 

@@ -246,7 +246,9 @@ impl Integrity {
             }
             pace(COPY_BYTES).await;
         }
-        reading.verify_unpinned().await;
+        for problem in reading.verify_unpinned().await {
+            tracing::warn!(problem, "the scrub has found a problem outside of the pinset");
+        }
         tracing::info!(pins = pass.pins, bytes = pass.bytes, "the scrub has checked all copies of this peer");
         self.save_scrub(Stored { last: Some((pass, self.clock.now().wall)), current: None, ..stored });
         Ok(())

@@ -125,6 +125,11 @@ impl Integrity {
             }
             send(&mut reports, report).await?;
         }
+        if is_of_all {
+            for problem in reading.verify_unpinned().await {
+                send(&mut reports, self.report(None, CheckResult::Failed, 0, problem)).await?;
+            }
+        }
         self.await_repairs(repairs, &mut reports).await
     }
 

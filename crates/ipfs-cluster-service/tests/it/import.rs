@@ -168,13 +168,14 @@ fn proc_damage_in_an_imported_root_is_reported_and_a_repeated_import_heals_it() 
         }
     };
     rot();
-    assert_eq!(imported(home.path(), &["--car", &file]), [root.clone()]);
+    assert_eq!(imported(home.path(), &["--car", &file]).concat(), root);
     let peer = Peer::start(home.path());
     assert!(get(&peer, &format!("/ipfs/{root}")) == content, "the content differs");
 
     rot();
 
-    assert_eq!(peer.ctl(&["config", "set", "scrub_interval", "2s"]).code, 0);
+    let verified = peer.ctl(&["verify", "--all"]);
+    assert!(verified.code == 3 && format!("{verified:?}").contains(&root), "{verified:?}");
     crate::crdt_cluster::until(&peer, &["health"], |health| health.contains(&format!("imported root {root} lacks")));
 }
 
