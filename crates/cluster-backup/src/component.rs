@@ -258,8 +258,8 @@ impl BackupComponent {
             if notes_all && !damaged.is_empty() {
                 noted = history.change_suspects(|packs| packs.extend(damaged)).await;
             }
-            let is_judged = matches!(task, Task::ScheduledPrune) || task.job_kind() == Some(JobKind::BackupVerify);
-            if let Some(damage) = job.first_damage().filter(|_| !is_judged) {
+            // A check that ends replaces this by its verdict. One precedes a scheduled prune, which has a record of its own.
+            if let Some(damage) = job.first_damage().filter(|_| !matches!(task, Task::ScheduledPrune)) {
                 noted = noted.and(history.await_check(damage).await);
             }
             if let Err(error) = noted {
@@ -344,15 +344,7 @@ impl BackupComponent {
             }
             Task::Ordered(BackupOrder::Restore(order), options) => {
                 rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
-                // It must also work while most members are lost.
-                let caught_up = rpc.call::<Cluster::CatchUp>(Target::Local, ()).await;
-                restore::run(job, history, (rpc, &*self.parts.adder), order, *options).await?;
-                caught_up.or_else(|error| match order.is_dry_run {
-                    true => Ok(()),
-                    false => Err(Error::Invalid(format!(
-                        "the restore has ended, but another member can have removed some of its pins, so repeat it: {error}"
-                    ))),
-                })
+                restore::run(job, history, (rpc, &*self.parts.adder), order, *options).await
             }
         }
     }
@@ -365,7 +357,7 @@ impl BackupComponent {
         history: &History<PeerMemory>,
         order: prune::Order,
     ) -> Result<()> {
-        self.parts.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
+        self.parts.rpc.call::<Cluster::CatchUpWithAll>(Target::Local, ()).await?;
         if *self.config.get() != *config {
             return Err(Error::Conflict("the settings of the backups have just changed".into()));
         }

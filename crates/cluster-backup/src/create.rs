@@ -83,7 +83,7 @@ pub(crate) async fn run(
         ))
         .await;
     }
-    let suspects = retire_suspects(job, history).await?;
+    let suspects = retire_suspects(job, history, takes_over).await?;
     let is_ahead = |backup: &&Stored| backup.summary().started_at.saturating_since(job.started_at) > CLOCKS_DIFFER;
     if let Some(ahead) = survey.backups.last().filter(is_ahead) {
         job.note(format!("the previous backup, {}, is dated in the future: check the clocks of the peers", ahead.id))
@@ -168,18 +168,19 @@ pub(crate) async fn run(
 }
 
 /// Returns the suspect packs of all places. The location need not have them.
-async fn retire_suspects(job: &Job, history: &History<impl Memory>) -> Result<BTreeSet<String>> {
+async fn retire_suspects(job: &Job, history: &History<impl Memory>, takes_over: bool) -> Result<BTreeSet<String>> {
     let remembered = history.read().await?;
     let suspects = remembered.all_suspects();
-    let judged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
-    if !suspects.is_empty() {
+    if takes_over || !suspects.is_empty() {
         let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
-        if let Some(name) = suspects.difference(&judged).find(|name| packs.contains_key(*name)) {
-            // This backup ends the suspicion, which says nothing about the earlier ones.
+        // This backup ends the suspicion, which says nothing about the earlier ones. Nor has a former owner left its verdict.
+        let judged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
+        let marked = retired.iter().filter(|(_, mark)| retired::is_for_damage(mark)).map(|(name, _)| name);
+        if let Some(name) = marked.chain(&suspects).find(|name| packs.contains_key(*name) && !judged.contains(*name)) {
             history.await_check(&format!("{} is damaged", pack::path(name))).await?;
         }
         for name in suspects.iter().filter(|name| packs.contains_key(*name) && !retired.contains_key(*name)) {
-            retired::retire(&job.bucket, name).await?;
+            retired::retire_as_damaged(&job.bucket, name).await?;
         }
     }
     Ok(suspects)

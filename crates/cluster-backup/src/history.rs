@@ -225,11 +225,6 @@ impl Remembered {
         later.filter(|id| is_there(id)).chain(own.damaged).collect()
     }
 
-    /// Whether the last check of any place has failed, or a job has met damage since.
-    pub(crate) fn awaits_check(&self) -> bool {
-        self.below::<String>(AT).any(|(key, _)| key.ends_with(Kind::Check.name()))
-    }
-
     pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
         self.get(&key_at(place, "suspect")).unwrap_or_default()
     }

@@ -122,12 +122,14 @@ impl Job {
 
     /// Reports each object once.
     pub(crate) async fn object_damaged(&self, name: String, error: impl Into<String>) {
+        let error = error.into();
+        self.met_damage(format!("{name} {error}"));
+        self.object_lacks(name, error).await;
+    }
+
+    /// The same for an object that may never have been written.
+    pub(crate) async fn object_lacks(&self, name: String, error: String) {
         if self.damaged.borrow_mut().insert(name.clone()) {
-            let error = error.into();
-            // Each job looks at the manifests, and an unfinished backup has none.
-            if !name.ends_with(manifest::MANIFEST) {
-                self.met_damage(format!("{name} {error}"));
-            }
             self.count(|totals| totals.objects_damaged += 1);
             self.found_damage.notify_one();
             self.report(BackupReport::Object { name, error }).await;

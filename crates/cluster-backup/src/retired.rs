@@ -1,6 +1,6 @@
 //! Lets backups and prunes of different peers run at the same time, without locks or clocks.
 //!
-//! A pack is *retired* by the empty object `retired/NAME`, which stays until the pack is gone. It can still be read, but
+//! A pack is *retired* by the object `retired/NAME`, which stays until the pack is gone, and is empty unless that is damaged. It can still be read, but
 //! nobody may begin to rely on it. Each job first announces what it does, and then looks for the others:
 //!
 //! * A backup stores its packs, then its pins, and then [checks](check) that the packs it needs exist and are not
@@ -26,6 +26,16 @@ pub(crate) fn path(pack: &str) -> String {
 
 pub(crate) async fn retire(bucket: &Bucket, pack: &str) -> Result<()> {
     bucket.put(&path(pack), Bytes::new()).await
+}
+
+/// The location then knows of the damage, also after the loss of the cluster.
+pub(crate) async fn retire_as_damaged(bucket: &Bucket, pack: &str) -> Result<()> {
+    bucket.put(&path(pack), Bytes::from_static(b"damaged\n")).await
+}
+
+/// Whether a listed mark says that.
+pub(crate) fn is_for_damage(mark: &Listed) -> bool {
+    mark.size > 0
 }
 
 pub(crate) async fn list(bucket: &Bucket) -> Result<Names> {

@@ -59,7 +59,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         }
         let noted = history.change_suspects(|packs| packs.extend([name.clone()])).await;
         // Another cluster's location is only read.
-        let is_retired = survey.is_ours && retired::retire(&job.bucket, name).await.is_ok();
+        let is_retired = survey.is_ours && retired::retire_as_damaged(&job.bucket, name).await.is_ok();
         if let Some(error) = noted.err().filter(|_| !is_retired) {
             job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await;
         }

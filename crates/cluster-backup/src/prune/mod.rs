@@ -1,5 +1,5 @@
 //! Removes old backups, and the packs that the others do not need. This file chooses the backups and marks their blocks;
-//! `packs` removes and rewrites packs. See [`retired`](crate::retired) for why this is safe while other jobs run.
+//! `packs` removes and rewrites packs. See [`retired`] for why this is safe while other jobs run.
 
 mod packs;
 
@@ -10,6 +10,7 @@ use crate::job::Job;
 use crate::manifest::{self, ABSENT, Flaw, PINS, STARTED, Stored};
 use crate::partial::Absent;
 use crate::retention::{self, Finished, Retention};
+use crate::retired;
 use crate::table::Table;
 use crate::walk::Walk;
 use crate::{nodes, pack};
@@ -56,6 +57,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let restored = remembered.restore_of();
     retained.extend(restored.as_deref());
     if order.is_cautious {
+        retained.extend(retention::spared(&describe(all, &doubted)));
         // It can have been finished by a former owner, and have lost its manifest since.
         let has_pins = |backup: &&Stored| {
             backup.manifest.is_none() && backup.objects.contains_key(STARTED) && !backup.files(PINS).is_empty()
@@ -130,12 +132,10 @@ fn describe<'a>(all: &'a [Stored], damaged: &[String]) -> Vec<Finished<'a>> {
 
 /// The backups that need a block of a suspect pack. No check may have judged them yet.
 async fn relying_on(job: &Job, catalog: &Catalog, all: &[Stored], remembered: &Remembered) -> Result<Vec<String>> {
-    let suspects = remembered.all_suspects();
-    // A backup retires the suspects. Otherwise such packs are only left over from a prune.
-    let doubts_retired = remembered.awaits_check();
-    let is_doubted = Vec::from_iter(
-        catalog.packs().iter().map(|pack| pack.is_unreliable && doubts_retired || suspects.contains(&pack.name)),
-    );
+    let mut suspects = remembered.all_suspects();
+    let marks = retired::list(&job.bucket).await?;
+    suspects.extend(marks.into_iter().filter(|(_, mark)| retired::is_for_damage(mark)).map(|(name, _)| name));
+    let is_doubted = Vec::from_iter(catalog.packs().iter().map(|pack| suspects.contains(&pack.name)));
     let mut relying = Vec::new();
     if !is_doubted.contains(&true) {
         return Ok(relying);

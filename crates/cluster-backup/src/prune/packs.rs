@@ -143,7 +143,7 @@ impl Removal<'_> {
             return Err(self.changed(number));
         }
         if !is_whole && !self.is_dry_run {
-            retired::retire(&self.job.bucket, &self.name_of(number)).await?;
+            retired::retire_as_damaged(&self.job.bucket, &self.name_of(number)).await?;
         }
         self.twins.insert(number, is_whole);
         Ok(is_whole)
@@ -166,7 +166,7 @@ impl Removal<'_> {
             blocks.extend(data.map(|data| (entry.cid, data)));
         }
         if blocks.len() < entries.len() {
-            retired::retire(&job.bucket, &self.name_of(number)).await?;
+            retired::retire_as_damaged(&job.bucket, &self.name_of(number)).await?;
             job.object_damaged(self.catalog.path_of(number), "is damaged, and stays because a backup needs it").await;
         }
         for batch in blocks.chunks(BATCH_MAX) {

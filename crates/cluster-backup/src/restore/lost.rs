@@ -43,6 +43,7 @@ pub(crate) async fn run(
         versions: Versions::of_cluster(rpc).await?,
         is_dry_run,
         skips_expired: true,
+        has_met_existing: Cell::default(),
     };
     let restorable = RefCell::new(Restorable::default());
     let has_met_awaited = Cell::new(false);
@@ -83,7 +84,7 @@ pub(crate) async fn run(
         stream::iter(page).map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;
     }
     // A missing pack can have such content, or a version that its pin replaces.
-    if has_met_awaited.get() && !is_dry_run {
+    if has_met_awaited.get() || job.totals().pins_failed > 0 && !is_dry_run {
         verify::list_packs(job).await?;
     }
     history.set_restorable(restorable.take()).await

@@ -23,7 +23,7 @@ use crate::partial::Absent;
 use crate::verify;
 use crate::versions::Versions;
 use cluster_component::component::Adder;
-use cluster_component::rpc::Rpc;
+use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::backup::{BackupOptions, BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
 use cluster_types::{Owner, Pin, PinType, Requests, StateEntry, Timestamp};
@@ -32,6 +32,9 @@ use std::collections::BTreeSet;
 
 /// Each of them has up to three windows of blocks in memory. They share the syncs of the pinset.
 const PINS_AT_ONCE: usize = 8;
+
+/// The clocks of members differ by less.
+const CLOCK_AHEAD_MIN_SECS: u64 = 60;
 
 pub(crate) async fn run(
     job: &Job,
@@ -53,11 +56,26 @@ pub(crate) async fn run(
     if is_remembered {
         history.set_restore(Some((job.started_at, &backup.id))).await?;
     }
+    // A restore must also do its work while members are lost.
+    let caught_up = rpc.call::<Cluster::CatchUpWithAll>(Target::Local, ()).await;
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
-    restore_pins(job, (rpc, adder), backup, files, order).await?;
+    let has_met_existing = restore_pins(job, (rpc, adder), backup, files, order).await?;
     if !is_search(order) {
         node::announce(job, &survey.backups, later).await?;
+    }
+    if let Some(error) = caught_up.err().filter(|_| has_met_existing && !order.is_dry_run) {
+        return Err(Error::Invalid(format!(
+            "the restore has ended, but another member can have removed pins that seem to exist, so repeat it: {error}"
+        )));
+    }
+    if job.totals().pins_expired > 0
+        && let Ok(seconds @ CLOCK_AHEAD_MIN_SECS..) = rpc.call::<Cluster::ClockAhead>(Target::Local, ()).await
+    {
+        return Err(Error::Invalid(format!(
+            "the restore has skipped pins as expired, but the clock of this peer is {seconds} s ahead of the other members: correct \
+             it, and repeat the restore"
+        )));
     }
     if is_remembered && job.totals().pins_failed + job.totals().objects_damaged == 0 {
         history.set_restore(None).await?;
@@ -84,7 +102,10 @@ async fn report_choice(
     order: &RestoreOrder,
 ) -> Result<()> {
     job.report(BackupReport::Backup(backup.summary())).await;
-    job.unless_damaged(backup.check_is_finished()).await?;
+    match backup.check_is_finished() {
+        Err(Error::Damaged { name, problem }) if backup.manifest.is_none() => job.object_lacks(name, problem).await,
+        checked => drop(job.unless_damaged(checked).await?),
+    }
     if order.backup.is_none() {
         let is_in_time = |later: &&Stored| order.at.is_none_or(|at| later.summary().started_at <= at);
         let is_unfinished = |later: &&Stored| later.manifest.is_none() && !later.files(PINS).is_empty();
@@ -98,13 +119,14 @@ async fn report_choice(
     Ok(())
 }
 
+/// Returns whether the cluster had any of them.
 async fn restore_pins(
     job: &Job,
     (rpc, adder): (&Rpc, &dyn Adder),
     backup: &Stored,
     files: Vec<&str>,
     order: &RestoreOrder,
-) -> Result<()> {
+) -> Result<bool> {
     let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
     let versions = Versions::of_backup(job, backup).await?;
@@ -117,6 +139,7 @@ async fn restore_pins(
         versions,
         is_dry_run: order.is_dry_run,
         skips_expired: !is_named(order),
+        has_met_existing: Default::default(),
     };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
@@ -156,7 +179,7 @@ async fn restore_pins(
     for cid in unmatched {
         job.pin_failed(&Pin::new(cid, Default::default()), "no such pin in this backup matches".into()).await;
     }
-    Ok(())
+    Ok(restorer.has_met_existing.get())
 }
 
 fn is_named(order: &RestoreOrder) -> bool {
@@ -229,8 +252,8 @@ fn matching(entry: StateEntry, order: &RestoreOrder) -> Option<Requests> {
 /// a passed expiry instead, as one from the trash does.
 fn adjusted(job: &Job, mut requests: Requests, order: &RestoreOrder) -> Option<Requests> {
     let now = job.clock.now().wall;
-    if is_named(order) && requests.by_owner.values().all(|pin| pin.is_expired(now)) {
-        requests.by_owner.values_mut().for_each(|pin| pin.options.expire_at = Timestamp::ZERO);
+    for pin in requests.by_owner.values_mut().filter(|pin| is_named(order) && pin.is_expired(now)) {
+        pin.options.expire_at = Timestamp::ZERO;
     }
     requests.by_owner.retain(|_, pin| !pin.is_expired(now));
     if let Some(copies) = order.replication {

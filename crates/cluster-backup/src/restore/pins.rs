@@ -28,6 +28,8 @@ pub(super) struct Restorer<'a> {
     pub(super) is_dry_run: bool,
     /// Whether a pin that expires while it is restored is no failure.
     pub(super) skips_expired: bool,
+    /// Whether it has relied on a request of the cluster.
+    pub(super) has_met_existing: std::cell::Cell<bool>,
 }
 
 /// What a backup says about the content of a pin.
@@ -300,6 +302,7 @@ impl Restorer<'_> {
     /// The requests that the cluster has for the CID of a saved pin.
     async fn existing(&self, saved: &Pin) -> Result<Requests> {
         let requests = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
+        self.has_met_existing.update(|has_met| has_met || requests.cid().is_some());
         let differs = |pin: &Pin| match pin.kind {
             // A client's pin stays next to the request of a root.
             PinType::Data if saved.kind.is_part() => false,

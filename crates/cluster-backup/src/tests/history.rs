@@ -397,6 +397,25 @@ async fn a_pack_stays_suspect_for_a_prune_after_a_backup_has_retired_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn damage_that_a_former_owner_has_found_counts_in_a_prune() {
+    let world = World::with(&[1]);
+    let whole = world.create(1).await.unwrap().id;
+    world.set(&[2]);
+    world.create(1).await.unwrap();
+    world.change(&world.names("packs").await[1], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    world.verify().await;
+    world.records.take();
+    world.blocks.borrow_mut().remove(&super::world::block(2, 0).0);
+    let mut options = cluster_types::backup::BackupOptions::default();
+    options.takes_over = true;
+    create::run(&world.job(0).0, &world.history(), &world, options).await.unwrap();
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.finished().await[0], whole);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_whose_packs_have_moved_without_them_are_missed_at_the_new_address() {
     let world = World::with(&[1]);
     let id = world.create(1).await.unwrap().id;

@@ -218,6 +218,23 @@ pub trait Reports: Send + Sync + 'static {
         self.check_pinset()
     }
 
+    /// Returns when this peer has all changes that any member has acknowledged, and uses their settings. By default as
+    /// [`catch_up`](Self::catch_up).
+    ///
+    /// # Errors
+    /// When a member that can have some does not answer.
+    async fn catch_up_with_all(&self) -> Result<(), ClusterError> {
+        self.catch_up().await
+    }
+
+    /// By how many seconds the clock of this peer is ahead of those of most members that are present. By default 0.
+    ///
+    /// # Errors
+    /// When the members are not known.
+    async fn clock_ahead_secs(&self) -> Result<u64, ClusterError> {
+        Ok(0)
+    }
+
     /// Gets the changes that a member has now, and returns whether this peer has them. The default is for a consensus in which
     /// no member has changes of its own.
     ///

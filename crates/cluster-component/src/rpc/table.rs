@@ -252,6 +252,10 @@ rpc_table! {
         Closed unary Serves (()) -> () = |c, ()| c.reports.check_serving();
         /// Waits for the changes that this peer has missed.
         Closed unary CatchUp (()) -> () = for _pins |c, ()| c.reports.catch_up();
+        /// The same, and fails unless this peer has all that any member has acknowledged.
+        Closed unary CatchUpWithAll (()) -> () = |c, ()| c.reports.catch_up_with_all();
+        /// By how many seconds the clock of this peer is ahead of those of most members.
+        Closed unary ClockAhead (()) -> u64 = |c, ()| c.reports.clock_ahead_secs();
         /// Gets the changes of the asking member, and returns whether this peer has them. The reference does not have it.
         Trusted unary TakeChanges (PeerId) -> bool = |c, asker| c.reports.take_changes(asker);
         /// The peers from which this one waits for its first pinset, with itself. The reference does not have it.

@@ -277,7 +277,7 @@ impl MainCluster {
     }
 
     /// By how much this peer's clock is ahead of the clocks of most peers that are present.
-    fn clock_ahead(&self, peers: &BTreeSet<PeerId>) -> Duration {
+    pub(super) fn clock_ahead(&self, peers: &BTreeSet<PeerId>) -> Duration {
         let (there, skews) = (self.parts.monitor.latest("ping"), self.parts.monitor.latest("clock_skew"));
         // A peer without a measured skew, such as this peer itself, counts as 0.
         let ahead_of = |peer: &PeerId| skews.get(peer).map_or(0, |skew| skew.weight.saturating_neg());

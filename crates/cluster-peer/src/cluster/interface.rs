@@ -386,8 +386,16 @@ impl Reports for MainCluster {
     }
 
     async fn catch_up(&self) -> Result<(), ClusterError> {
+        self.await_missed_changes().await
+    }
+
+    async fn catch_up_with_all(&self) -> Result<(), ClusterError> {
         self.await_missed_changes().await?;
-        self.load_settings()
+        if GcRoots::update_settings(self).await { Ok(()) } else { Err(ClusterError::NotReady(super::missed::NOT_ALL)) }
+    }
+
+    async fn clock_ahead_secs(&self) -> Result<u64, ClusterError> {
+        Ok(self.clock_ahead(&self.roster.voters().await?).as_secs())
     }
 
     async fn take_changes(&self, member: PeerId) -> Result<bool, ClusterError> {

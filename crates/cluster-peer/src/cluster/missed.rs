@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 
 const TOO_FEW: &str = "too few members say what they have, so this peer can lack changes of the pinset: retry, start those that \
                        are down, or remove them with `ipfs-cluster-ctl peers rm`";
+pub(super) const NOT_ALL: &str = "not all members say what they have, so this peer can lack changes: retry, start those that are down, \
+                                  or remove them with `ipfs-cluster-ctl peers rm`";
 const BEHIND: &str = "this peer has not received all pins of the Go peers yet: retry in a minute";
 
 impl MainCluster {

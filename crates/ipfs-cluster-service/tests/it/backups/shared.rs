@@ -76,13 +76,14 @@ fn proc_a_peer_that_can_lack_changes_prunes_nothing_and_promises_no_restore() {
     let mut cluster = Cluster::start("crdt", 3, &in_folder(folder.path()));
     cluster.add(1, 1_000, "--name=first");
     (0..2).for_each(|_| drop(cluster.ctl(0, "backup create")));
-    cluster.peers.drain(1..).for_each(|mut peer| peer.kill());
+    cluster.peers.remove(2).kill();
 
     for command in [&["backup", "prune", "--keep", "1"][..], &["backup", "restore"]] {
         let run = cluster.peers[0].ctl(command);
         assert!(run.code != 0 && format!("{run:?}").contains("can lack changes"), "{run:?}");
     }
     assert_eq!(cluster.ctl(0, "backup ls").matches("| complete |").count(), 2);
+    until(&cluster.peers[0], &["health"], |health| health.contains("the restore from a backup"));
 }
 
 #[test]
