@@ -26,6 +26,7 @@ use cluster_component::errors::io_text;
 use cluster_component::text::read_text_file;
 use cluster_crdt::CrdtConfig;
 pub use cluster_embedded::EmbeddedConfig;
+pub use cluster_http::access::Login;
 pub use cluster_ipfs::IpfsHttpConfig;
 pub use cluster_otlp::TracingConfig;
 use cluster_peer::cluster::ClusterConfig;

@@ -115,8 +115,9 @@ impl MainCluster {
     async fn inquire(&self, addresses: &[Multiaddr]) -> Standing {
         let asked_at = self.parts.clock.now().mono;
         let mut inquiry = self.inquiry.lock().await;
-        if inquiry.answered_at <= asked_at && !self.config.follower_mode {
+        if inquiry.answered_at <= asked_at {
             match self.parts.consensus.leadership() {
+                _ if self.config.follower_mode => self.ask_for_users(&mut inquiry).await,
                 Leadership::EveryPeer => self.ask_members(&mut inquiry, addresses).await,
                 _ => self.ask_leader(&mut inquiry).await,
             }
@@ -129,6 +130,23 @@ impl MainCluster {
     /// Whether a member is connected that has taken this peer for one. It passes its changes on.
     fn is_accepted(&self, inquiry: &Inquiry) -> bool {
         !inquiry.received.is_disjoint(&self.parts.network.connected())
+    }
+
+    /// A follower gets no users, but its APIs must close like those of the members, which can obey its orders.
+    async fn ask_for_users(&self, inquiry: &mut Inquiry) {
+        let Parts { network, clock, rpc, .. } = &self.parts;
+        let connected = network.connected();
+        inquiry.due_at.retain(|peer, due| connected.contains(peer) && *due > clock.now().mono);
+        let mut asked = self.known_members();
+        asked.retain(|peer| {
+            !inquiry.standing.has_users && connected.contains(peer) && !inquiry.due_at.contains_key(peer)
+        });
+        let ask = |peer: &PeerId| {
+            in_time(&**clock, ANSWERED_WITHIN, rpc.call::<Accounts::StandingOf>(Target::Peer(*peer), rpc.me()))
+        };
+        let answers = join_all(asked.iter().map(ask)).await;
+        inquiry.standing.has_users |= answers.into_iter().flatten().flatten().any(|said| said.has_users);
+        inquiry.due_at.extend(asked.into_iter().map(|peer| (peer, clock.now().mono + ASKED_EVERY)));
     }
 
     /// Without a leader nothing can be revoked, and the operator must get in.

@@ -6,7 +6,7 @@ use crate::follower::{Follower, runtime};
 use cluster_component::config::{Document, Environment, Strings};
 use cluster_node::choice::ConnectorChoice;
 use cluster_node::config::{
-    Configuration, EmbeddedConfig, IpfsHttpConfig, MetricsConfig, RestApiConfig, TracingConfig,
+    Configuration, EmbeddedConfig, IpfsHttpConfig, Login, MetricsConfig, RestApiConfig, TracingConfig,
 };
 use cluster_node::edit::PUBLIC_BOOTSTRAP;
 use cluster_node::identity::Identity;
@@ -122,7 +122,9 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
     }
     configuration.cluster.peerstore_file = String::new();
     let listen = Strings(vec![follower.socket_address()]);
-    configuration.restapi = Some(RestApiConfig { http_listen_multiaddress: listen, ..RestApiConfig::default() });
+    // The socket is for the owner of this machine, who is no user of the cluster.
+    configuration.restapi =
+        Some(RestApiConfig { http_listen_multiaddress: listen, login: Login::Section, ..RestApiConfig::default() });
     // As in the reference: a follower has no APIs for pinning.
     configuration.ipfsproxy = None;
     configuration.pinsvcapi = None;

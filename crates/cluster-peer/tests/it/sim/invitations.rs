@@ -204,6 +204,18 @@ fn a_peer_that_has_found_a_cluster_with_users_is_closed_until_that_trusts_it() {
 }
 
 #[test]
+fn a_follower_learns_that_the_members_have_users() {
+    let cluster = Cluster::with(vec![setup(-1, -1), Setup { follows: true, ..setup(-1, -1) }]);
+    let has_users = || cluster.ask(1, |c| async move { c.await_records(Vec::new()).await }).has_users;
+    assert!(!has_users());
+
+    cluster.ask(0, |c| async move { c.edit_records(vec![(HAS_USERS.into(), Some(vec![1]))]).await }).expect("logged");
+    cluster.run(10);
+
+    assert!(has_users());
+}
+
+#[test]
 fn a_peer_that_most_members_do_not_trust_takes_no_pin_but_is_ready() {
     let cluster = strict(1);
 
