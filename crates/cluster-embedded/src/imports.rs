@@ -152,7 +152,8 @@ impl Node {
         let has_caught_up = imports.has_caught_up.load(Ordering::SeqCst);
         let is_taken = |cid: &Cid| {
             let Some(import) = imports.roots.lock().get(cid).copied() else { return false };
-            let replaces = |request: (&Owner, &Pin)| import.is_replaced_by(request, has_caught_up, self.clock.now().wall);
+            let replaces =
+                |request: (&Owner, &Pin)| import.is_replaced_by(request, has_caught_up, self.clock.now().wall);
             wanted.pinset.requests(cid).is_ok_and(|requests| requests.by_owner.iter().any(replaces))
         };
         imports.end(&Vec::from_iter(cids.into_iter().filter(is_taken)))

@@ -87,7 +87,8 @@ impl MainCluster {
             return Ok(());
         }
         Err(ClusterError::Invalid(format!(
-            "{peer} was removed for good: move its folder away, so that it gets a new identity, and invite it again"
+            "{peer} was removed for good: to keep its content, remove its identity.json, run `ipfs-cluster-service init`, answer n, \
+             and invite it again"
         )))
     }
 

@@ -207,7 +207,15 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     }
     // Afterwards, the peer that is asked can have left.
     let unreached_before = unreached(client, peer).await;
+    let with_own_trust = with_own_trust(client, peer).await;
     client.peer_rm(peer).await?;
+    for title in with_own_trust {
+        eprintln!(
+            "warning: peer {} runs Go IPFS Cluster or an earlier build, and passes the changes of {name} on while its \
+             trusted_peers have {peer} or \"*\": change them, and restart it",
+            terminal::harmless(&title)
+        );
+    }
     if no_wait || cannot_drain {
         warn_of_unreached(unreached_before, name);
         return Ok(());
@@ -247,6 +255,23 @@ async fn unreached(client: &Client, removed: &PeerId) -> Option<Vec<String>> {
         member.peer.filter(|_| member.peername.is_empty()).map_or(member.peername, |it| it.to_string())
     };
     Some(members.into_iter().map(title).collect())
+}
+
+/// The names of the crdt members that answer, and use only their own files.
+async fn with_own_trust(client: &Client, removed: &PeerId) -> Vec<String> {
+    let Ok(true) = client.state_info().await.map(|state| state.history.is_some()) else { return Vec::new() };
+    let Ok(report) = client.settings(None).await else { return Vec::new() };
+    let mut titles = Vec::new();
+    let others = Vec::from_iter(report.unanswered.into_iter().filter(|member| member.peer != *removed));
+    if !others.is_empty()
+        && let Ok(mut asked) = client.peers().await
+    {
+        while let Ok(Some(info)) = asked.try_next().await {
+            let is_one = info.error.is_empty() && others.iter().any(|member| Some(member.peer) == info.id);
+            titles.extend(is_one.then_some(info.peername));
+        }
+    }
+    titles
 }
 
 fn warn_of_unreached(titles: Option<Vec<String>>, name: &str) {
@@ -290,7 +315,9 @@ fn confirm(peer: &str, gone: &DrainProgress, force: bool) -> Result<bool, Failur
     if force || loss(gone).is_none() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
     }
-    eprint!("What only it has is lost, unless it joins again with `up --join`. Remove the peer? [y/N] ");
+    eprint!(
+        "What only it has is lost, unless it joins again: with `up --join`, or if it was invited, under a new identity. Remove the peer? [y/N] "
+    );
     std::io::stderr().flush().doing("asking")?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).doing("reading the answer")?;
