@@ -83,7 +83,7 @@ pub(crate) async fn run(
         ))
         .await;
     }
-    let suspects = retire_suspects(job, history, takes_over).await?;
+    let suspects = retire_suspects(job, history).await?;
     let is_ahead = |backup: &&Stored| backup.summary().started_at.saturating_since(job.started_at) > CLOCKS_DIFFER;
     if let Some(ahead) = survey.backups.last().filter(is_ahead) {
         job.note(format!("the previous backup, {}, is dated in the future: check the clocks of the peers", ahead.id))
@@ -168,18 +168,20 @@ pub(crate) async fn run(
 }
 
 /// Returns the suspect packs of all places. The location need not have them.
-async fn retire_suspects(job: &Job, history: &History<impl Memory>, takes_over: bool) -> Result<BTreeSet<String>> {
+async fn retire_suspects(job: &Job, history: &History<impl Memory>) -> Result<BTreeSet<String>> {
     let remembered = history.read().await?;
     let suspects = remembered.all_suspects();
-    if takes_over || !suspects.is_empty() {
-        let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
-        // This backup ends the suspicion, which says nothing about the earlier ones. Nor has a former owner left its verdict.
+    let marks = retired::list(&job.bucket).await?;
+    let marked =
+        BTreeSet::from_iter(marks.into_iter().filter(|(_, mark)| retired::is_for_damage(mark)).map(|(name, _)| name));
+    if !marked.is_empty() || !suspects.is_empty() {
+        let packs = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
+        // This backup ends the suspicion, which says nothing about the earlier ones. And the verdict on a mark can be lost.
         let judged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
-        let marked = retired.iter().filter(|(_, mark)| retired::is_for_damage(mark)).map(|(name, _)| name);
-        if let Some(name) = marked.chain(&suspects).find(|name| packs.contains_key(*name) && !judged.contains(*name)) {
+        if let Some(name) = marked.union(&suspects).find(|name| packs.contains_key(*name) && !judged.contains(*name)) {
             history.await_check(&format!("{} is damaged", pack::path(name))).await?;
         }
-        for name in suspects.iter().filter(|name| packs.contains_key(*name) && !retired.contains_key(*name)) {
+        for name in suspects.difference(&marked).filter(|name| packs.contains_key(*name)) {
             retired::retire_as_damaged(&job.bucket, name).await?;
         }
     }

@@ -77,6 +77,13 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         seen.extend(round);
         unseen.retain(|name, _| has_any_gone && !seen.contains(name));
     }
+    for (name, mark) in retired.iter().filter(|(name, _)| survey.is_ours && seen.contains(*name)) {
+        let _the_next_check_retries = match (damaged.contains(name), retired::is_for_damage(mark)) {
+            (true, false) => retired::retire_as_damaged(&job.bucket, name).await,
+            (false, true) => retired::retire(&job.bucket, name).await,
+            _ => Ok(()),
+        };
+    }
     let checked = Checked {
         damaged: check_backups(job, &catalog, &survey.backups).await?,
         packs: damaged.iter().take(SUSPECTS_MAX).cloned().collect(),

@@ -132,10 +132,12 @@ fn describe<'a>(all: &'a [Stored], damaged: &[String]) -> Vec<Finished<'a>> {
 
 /// The backups that need a block of a suspect pack. No check may have judged them yet.
 async fn relying_on(job: &Job, catalog: &Catalog, all: &[Stored], remembered: &Remembered) -> Result<Vec<String>> {
-    let mut suspects = remembered.all_suspects();
+    let suspects = remembered.all_suspects();
     let marks = retired::list(&job.bucket).await?;
-    suspects.extend(marks.into_iter().filter(|(_, mark)| retired::is_for_damage(mark)).map(|(name, _)| name));
-    let is_doubted = Vec::from_iter(catalog.packs().iter().map(|pack| suspects.contains(&pack.name)));
+    // An empty mark is only left over from a prune.
+    let is_damaged = |pack: &Pack| pack.is_unreliable && marks.get(&pack.name).is_none_or(retired::is_for_damage);
+    let is_doubted =
+        Vec::from_iter(catalog.packs().iter().map(|pack| is_damaged(pack) || suspects.contains(&pack.name)));
     let mut relying = Vec::new();
     if !is_doubted.contains(&true) {
         return Ok(relying);

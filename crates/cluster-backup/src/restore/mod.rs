@@ -28,6 +28,7 @@ use cluster_types::backup::{BackupOptions, BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
 use cluster_types::{Owner, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 /// Each of them has up to three windows of blocks in memory. They share the syncs of the pinset.
@@ -60,7 +61,8 @@ pub(crate) async fn run(
     let caught_up = rpc.call::<Cluster::CatchUpWithAll>(Target::Local, ()).await;
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
-    let has_met_existing = restore_pins(job, (rpc, adder), backup, files, order).await?;
+    let has_skipped = Cell::new(false);
+    let has_met_existing = restore_pins(job, (rpc, adder), backup, files, (order, &has_skipped)).await?;
     if !is_search(order) {
         node::announce(job, &survey.backups, later).await?;
     }
@@ -69,7 +71,7 @@ pub(crate) async fn run(
             "the restore has ended, but another member can have removed pins that seem to exist, so repeat it: {error}"
         )));
     }
-    if job.totals().pins_expired > 0
+    if has_skipped.get()
         && let Ok(seconds @ CLOCK_AHEAD_MIN_SECS..) = rpc.call::<Cluster::ClockAhead>(Target::Local, ()).await
     {
         return Err(Error::Invalid(format!(
@@ -125,7 +127,7 @@ async fn restore_pins(
     (rpc, adder): (&Rpc, &dyn Adder),
     backup: &Stored,
     files: Vec<&str>,
-    order: &RestoreOrder,
+    (order, has_skipped): (&RestoreOrder, &Cell<bool>),
 ) -> Result<bool> {
     let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
@@ -166,7 +168,7 @@ async fn restore_pins(
             let content = if manifest::lacks_content(file) { Content::Lacking } else { Content::Whole };
             restorer.restore(saved, if is_awaited { Content::Awaited } else { content }).await
         };
-        let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
+        let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order, has_skipped)));
         current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, &restore).await?;
     }
     if job.totals().pins_failed > 0 {
@@ -250,12 +252,13 @@ fn matching(entry: StateEntry, order: &RestoreOrder) -> Option<Requests> {
 
 /// Drops expired requests, and gives the others the copies of the order. A pin that is asked for by its CID or its name loses
 /// a passed expiry instead, as one from the trash does.
-fn adjusted(job: &Job, mut requests: Requests, order: &RestoreOrder) -> Option<Requests> {
+fn adjusted(job: &Job, mut requests: Requests, order: &RestoreOrder, has_skipped: &Cell<bool>) -> Option<Requests> {
     let now = job.clock.now().wall;
     for pin in requests.by_owner.values_mut().filter(|pin| is_named(order) && pin.is_expired(now)) {
         pin.options.expire_at = Timestamp::ZERO;
     }
-    requests.by_owner.retain(|_, pin| !pin.is_expired(now));
+    let skipped = requests.by_owner.extract_if(.., |_, pin| pin.is_expired(now)).count();
+    has_skipped.set(has_skipped.get() || skipped > 0);
     if let Some(copies) = order.replication {
         for pin in requests.by_owner.values_mut() {
             (pin.options.replication_factor_min, pin.options.replication_factor_max) = (copies, copies);

@@ -416,6 +416,19 @@ async fn damage_that_a_former_owner_has_found_counts_in_a_prune() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_that_needs_a_pack_of_the_wrong_size_replaces_no_whole_one() {
+    let world = World::with(&[1]);
+    let whole = world.create(1).await.unwrap().id;
+    world.set(&[2]);
+    world.create(1).await.unwrap();
+    world.change(&world.names("packs").await[1], |bytes| bytes.insert(bytes.len() - 10, 0)).await;
+
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.finished().await[0], whole);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_whose_packs_have_moved_without_them_are_missed_at_the_new_address() {
     let world = World::with(&[1]);
     let id = world.create(1).await.unwrap().id;
