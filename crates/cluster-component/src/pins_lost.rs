@@ -57,7 +57,7 @@ pub async fn check(folder: &Path, gc_roots: Option<&GcRootsPort>) -> Result<(), 
     if on_file(&older, Path::try_exists).await? {
         return Err(ConnectorError::Forbidden(format!(
             "the datastore was in an older state than the blocks, so pins can be missing, and no garbage is collected: pin \
-             what the pinset lacks, and then delete {}",
+             what the pinset lacks, also imported roots and files of `ipfs files`, and then delete {}",
             older.display()
         )));
     }

@@ -25,7 +25,7 @@ const NAME: &str = "imported";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Import {
     is_recursive: bool,
-    /// Unix seconds, as the pinset rounds its times.
+    /// Unix seconds, as the pinset rounds its times. 0 once it was compared with the current pinset.
     at: i64,
 }
 
@@ -68,6 +68,18 @@ impl Imports {
         if !added.is_empty() {
             self.append(&lines(added.iter().map(|(cid, import)| (*cid, Some(*import)))))?;
             roots.extend(added);
+        }
+        Ok(())
+    }
+
+    /// From now on no request is older than these imports. One that returns from the trash or a backup only looks so.
+    fn settle(&self) -> Result<(), BlockError> {
+        let mut roots = self.roots.lock();
+        let unsettled = roots.iter().filter(|(_, import)| import.at != 0);
+        let settled = Vec::from_iter(unsettled.map(|(cid, import)| (*cid, Import { at: 0, ..*import })));
+        if !settled.is_empty() {
+            self.append(&lines(settled.iter().map(|(cid, import)| (*cid, Some(*import)))))?;
+            roots.extend(settled);
         }
         Ok(())
     }
@@ -167,7 +179,7 @@ impl Node {
         }
         if !imports.has_caught_up.load(Ordering::SeqCst)
             && let Some(peer) = self.gc_roots()
-            && peer.update_settings().await
+            && peer.update_removals().await
         {
             imports.has_caught_up.store(true, Ordering::SeqCst);
         }
@@ -177,7 +189,11 @@ impl Node {
     /// Searches after a start, after new damage, and as long as there is any.
     fn trace_imports(&self) -> Result<(), BlockError> {
         let imports = &self.own.imports;
+        let has_caught_up = imports.has_caught_up.load(Ordering::SeqCst);
         self.hand_over_imports(imports.all().into_iter().map(|(cid, _)| cid))?;
+        if has_caught_up {
+            imports.settle()?;
+        }
         let damages = Some(self.store.damages());
         let (last, lacking) = imports.damage.lock().clone();
         let is_due = |cid: &Cid| last != damages || lacking.binary_search(cid).is_ok();

@@ -127,6 +127,22 @@ impl Repository {
         Ok(self.imports.add(&Vec::from_iter(pins.iter().map(|pin| (pin.cid, depth_of(pin) < 0))))?)
     }
 
+    /// The same for roots that are pinned, in the way of their pins.
+    ///
+    /// # Errors
+    /// When the pins cannot be read, or the disk reports an error.
+    pub fn keep_pinned(&self, roots: &BTreeSet<Cid>) -> Result<(), ConnectorError> {
+        let mut pins = Vec::new();
+        for cid in roots {
+            let held = self.pins.get(cid).map_err(BlockError::from)?;
+            // A shard has a limited depth, and is never imported.
+            pins.extend(
+                held.filter(|it| it.depth.unwrap_or(0) == 0).map(|it| IpfsPin { cid: *cid, status: it.status }),
+            );
+        }
+        self.keep(&pins)
+    }
+
     /// The opposite of [`keep`](Self::keep).
     ///
     /// # Errors

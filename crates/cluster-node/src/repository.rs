@@ -115,6 +115,14 @@ impl Repository {
     pub fn rebuild(configuration: &Configuration, folder: &Folder) -> Result<u64, RepositoryError> {
         let repository = Self::open_by(cluster_embedded::Repository::rebuild, configuration, folder)?;
         let bytes = repository.node.bytes();
+        repository.close()?;
+        // The list of the imported roots can be lost with the folder, while the datastore still has their pins.
+        let local = match Self::local_roots(configuration, folder) {
+            Err(RepositoryError::LacksPinset) => return Ok(bytes),
+            local => local?,
+        };
+        let repository = Self::open(configuration, folder)?;
+        repository.node.keep_pinned(&local)?;
         repository.close().map(|()| bytes)
     }
 

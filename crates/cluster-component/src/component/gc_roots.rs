@@ -34,6 +34,11 @@ pub trait GcRoots: Send + Sync + 'static {
         true
     }
 
+    /// Gets the changes that this peer has missed, and returns whether no member can have removed a pin that it still has.
+    async fn update_removals(&self) -> bool {
+        true
+    }
+
     /// For how long a removed pin can be restored.
     fn trash_retention(&self) -> Duration {
         Duration::ZERO
@@ -89,6 +94,14 @@ impl GcRootsPort {
     pub async fn update_settings(&self) -> bool {
         match self.bound() {
             Ok(roots) => roots.update_settings().await,
+            Err(_) => false,
+        }
+    }
+
+    /// See [`GcRoots::update_removals`].
+    pub async fn update_removals(&self) -> bool {
+        match self.bound() {
+            Ok(roots) => roots.update_removals().await,
             Err(_) => false,
         }
     }

@@ -468,6 +468,15 @@ impl GcRoots for MainCluster {
             || !self.lacks_pinset() && self.has_acknowledged_changes().await && self.load_settings().is_ok()
     }
 
+    /// A peer of the reference shows only the pins that it has, so it needs the time to announce a removal.
+    async fn update_removals(&self) -> bool {
+        let Ok(members) = self.roster.voters().await else { return false };
+        let has_announced = |peer: &PeerId| {
+            *peer == self.parts.rpc.me() || self.roster.is_up_for(peer, super::readiness::ANNOUNCED_WITHIN)
+        };
+        (!self.roster.can_have_open_batches() || members.iter().all(has_announced)) && self.update_settings().await
+    }
+
     fn trash_retention(&self) -> Duration {
         self.feed.trash_retention()
     }
