@@ -10,7 +10,7 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts as AccountsRpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
-use cluster_types::account::{Account, Fact, HAS_USERS, RecordEdits, Records, Size, USERS};
+use cluster_types::account::{Account, Fact, HAS_USERS, RecordEdits, Records, Size, TOKENS, USERS};
 use cluster_types::admission::Standing;
 use cluster_types::space::SIZE_RECORDS;
 use cluster_types::trash::Removed;
@@ -30,7 +30,12 @@ impl Accounts for MainCluster {
     async fn records(&self, prefix: String) -> Result<Records, ClusterError> {
         let state = Arc::clone(&self.state);
         let read = move || if prefix.is_empty() { state.records_before(SIZE_RECORDS) } else { state.records(&prefix) };
-        Ok(self.reads.run(read).await.ok_or(ClusterError::Shutdown)??)
+        let mut records = self.reads.run(read).await.ok_or(ClusterError::Shutdown)??;
+        // A former member still has them, and learns of no revocation.
+        if self.config.follower_mode {
+            records.retain(|key, _| !key.starts_with(USERS) && !key.starts_with(TOKENS));
+        }
+        Ok(records)
     }
 
     async fn edit_records(&self, edits: RecordEdits) -> Result<Vec<PeerId>, ClusterError> {

@@ -138,9 +138,12 @@ impl MainCluster {
         let connected = network.connected();
         inquiry.due_at.retain(|peer, due| connected.contains(peer) && *due > clock.now().mono);
         let mut asked = self.known_members();
-        asked.retain(|peer| {
-            !inquiry.standing.has_users && connected.contains(peer) && !inquiry.due_at.contains_key(peer)
-        });
+        asked.retain(|peer| connected.contains(peer));
+        if asked.is_empty() {
+            // It does not learn of their successors.
+            asked.extend(connected.iter().take(ASKED_MAX));
+        }
+        asked.retain(|peer| !inquiry.standing.has_users && !inquiry.due_at.contains_key(peer));
         let ask = |peer: &PeerId| {
             in_time(&**clock, ANSWERED_WITHIN, rpc.call::<Accounts::StandingOf>(Target::Peer(*peer), rpc.me()))
         };

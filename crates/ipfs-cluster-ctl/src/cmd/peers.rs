@@ -7,10 +7,13 @@ use crate::format::{Progress, Show, human};
 use cluster_cli::terminal;
 use cluster_client::{Client, ClientError};
 use cluster_types::health::MemberHealth;
-use cluster_types::{DrainProgress, DrainState, PeerId, PeerInfo, PingNotes, PingValue};
+use cluster_types::{DrainProgress, DrainState, Metric, PeerId, PeerInfo, PingNotes, PingValue, StateInfo};
 use futures::TryStreamExt;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
+
+/// How many followers a removal names.
+const FOLLOWERS_NAMED_MAX: usize = 10;
 
 /// How often the progress of a drain is polled.
 const POLL: Duration = Duration::from_secs(1);
@@ -211,7 +214,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     client.peer_rm(peer).await?;
     for title in with_own_trust {
         eprintln!(
-            "warning: peer {} runs Go IPFS Cluster or an earlier build, and passes the changes of {name} on while its \
+            "warning: peer {} is a Go peer, an earlier build or a follower, and can pass the changes of {name} on while its \
              trusted_peers have {peer} or \"*\": change them, and restart it",
             terminal::harmless(&title)
         );
@@ -257,19 +260,26 @@ async fn unreached(client: &Client, removed: &PeerId) -> Option<Vec<String>> {
     Some(members.into_iter().map(title).collect())
 }
 
-/// The names of the crdt members that answer, and use only their own files.
+/// The names of the crdt peers that use only their own files. A published cluster has many followers, so only some are named.
 async fn with_own_trust(client: &Client, removed: &PeerId) -> Vec<String> {
-    let Ok(true) = client.state_info().await.map(|state| state.history.is_some()) else { return Vec::new() };
-    let Ok(report) = client.settings(None).await else { return Vec::new() };
-    let mut titles = Vec::new();
-    let others = Vec::from_iter(report.unanswered.into_iter().filter(|member| member.peer != *removed));
-    if !others.is_empty()
-        && let Ok(mut asked) = client.peers().await
-    {
-        while let Ok(Some(info)) = asked.try_next().await {
-            let is_one = info.error.is_empty() && others.iter().any(|member| Some(member.peer) == info.id);
-            titles.extend(is_one.then_some(info.peername));
-        }
+    let Ok(state @ StateInfo { history: Some(_), .. }) = client.state_info().await else { return Vec::new() };
+    let of_reference =
+        Vec::from_iter(state.history.into_iter().flat_map(|history| history.waits_for).map(|wait| wait.peer));
+    let pings = client.metrics("ping").await.unwrap_or_default();
+    let value_of = |ping: &Metric| serde_json::from_str::<serde_json::Value>(&ping.value).unwrap_or_default();
+    let followers =
+        pings.iter().filter(|ping| ping.peer != *removed).map(value_of).filter(|value| value["follower"] == true);
+    let mut titles = Vec::from_iter(
+        followers.take(FOLLOWERS_NAMED_MAX).filter_map(|it| it["peer_name"].as_str().map(str::to_owned)),
+    );
+    let mut others = client.settings(None).await.map(|report| report.unanswered).unwrap_or_default();
+    others.retain(|member| member.peer != *removed);
+    if !others.is_empty() {
+        let asked: Vec<PeerInfo> = async { client.peers().await?.try_collect().await }.await.unwrap_or_default();
+        let answers = |peer: PeerId| asked.iter().any(|it| it.id == Some(peer) && it.error.is_empty());
+        titles.extend(
+            others.into_iter().filter(|it| answers(it.peer) || of_reference.contains(&it.peer)).map(|it| it.peername),
+        );
     }
     titles
 }

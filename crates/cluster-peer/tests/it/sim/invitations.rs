@@ -216,6 +216,21 @@ fn a_follower_learns_that_the_members_have_users() {
 }
 
 #[test]
+fn a_member_that_becomes_a_follower_shows_no_users() {
+    let mut cluster = Cluster::of(1, &setup(-1, -1));
+    let records = [HAS_USERS, "user/bob/password", "token/1"].map(|key| (key.to_owned(), Some(vec![1])));
+    cluster.ask(0, |c| async move { c.edit_records(records.into()).await }).expect("logged");
+
+    cluster.change(0, Peer::stop);
+    cluster.peers[0].setup.follows = true;
+    cluster.change(0, Peer::start);
+
+    let shown =
+        |prefix: &'static str| cluster.ask(0, |c| async move { c.records(prefix.into()).await }).expect("read").len();
+    assert_eq!([HAS_USERS, "user/", "token/"].map(shown), [1, 0, 0]);
+}
+
+#[test]
 fn a_peer_that_most_members_do_not_trust_takes_no_pin_but_is_ready() {
     let cluster = strict(1);
 
