@@ -144,6 +144,7 @@ impl Embedded {
         let traffic = Traffic::new(policy.map(|config| crate::swarm::rate(&config.copy_max)), Arc::clone(&parts.clock));
         let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
         let imports = Imports::open(&parts.folder).map_err(|e| failed(e.to_string()))?;
+        parts.wanted.iter().for_each(|wanted| imports.settle_unrequested(&*wanted.pinset));
         let own = Arc::new(Own {
             folder: parts.folder,
             keys,

@@ -2,10 +2,11 @@
 //! cannot keep them: it is lost with the datastore, and follows any pin of the same CID, such as a tenant's or a direct one.
 //!
 //! The file has a line for each change: `r SECONDS CID` (recursive) or `d SECONDS CID` (direct) with the Unix time of the import, or
-//! `- CID` (ended). Other lines are the remains of an interrupted write.
+//! `- CID` (ended). The letter is a capital once the import is [settled](Import::is_settled). Other lines are the remains of an interrupted write.
 
 use crate::node::Node;
 use crate::store::{BlockError, Root};
+use cluster_component::component::StateRead;
 use cluster_component::errors::ConnectorError;
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::tasks::lock_blocking;
@@ -25,8 +26,10 @@ const NAME: &str = "imported";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Import {
     is_recursive: bool,
-    /// Unix seconds, as the pinset rounds its times. 0 once it was compared with the current pinset.
+    /// Unix seconds, as the pinset rounds its times.
     at: i64,
+    /// Whether no request is left that has existed at the import. One that returns from the trash or a backup only looks so.
+    is_settled: bool,
 }
 
 /// The imported roots. Its methods block on the disk.
@@ -63,8 +66,12 @@ impl Imports {
         let mut roots = self.roots.lock();
         let is_new =
             |(cid, is_recursive): &&(Cid, bool)| roots.get(cid).is_none_or(|it| *is_recursive && !it.is_recursive);
-        let added =
-            Vec::from_iter(added.iter().filter(is_new).map(|&(cid, is_recursive)| (cid, Import { is_recursive, at })));
+        let added = Vec::from_iter(
+            added
+                .iter()
+                .filter(is_new)
+                .map(|&(cid, is_recursive)| (cid, Import { is_recursive, at, is_settled: false })),
+        );
         if !added.is_empty() {
             self.append(&lines(added.iter().map(|(cid, import)| (*cid, Some(*import)))))?;
             roots.extend(added);
@@ -72,16 +79,21 @@ impl Imports {
         Ok(())
     }
 
-    /// From now on no request is older than these imports. One that returns from the trash or a backup only looks so.
-    fn settle(&self) -> Result<(), BlockError> {
+    /// Call this at a start, before the pinset changes.
+    pub(crate) fn settle_unrequested(&self, pinset: &dyn StateRead) {
+        let _the_next_start_retries = self.settle(|cid| pinset.contains(cid) != Ok(true));
+    }
+
+    /// That counts in this run also if it cannot be stored.
+    fn settle(&self, is_due: impl Fn(&Cid) -> bool) -> Result<(), BlockError> {
         let mut roots = self.roots.lock();
-        let unsettled = roots.iter().filter(|(_, import)| import.at != 0);
-        let settled = Vec::from_iter(unsettled.map(|(cid, import)| (*cid, Import { at: 0, ..*import })));
-        if !settled.is_empty() {
-            self.append(&lines(settled.iter().map(|(cid, import)| (*cid, Some(*import)))))?;
-            roots.extend(settled);
+        let unsettled = roots.iter().filter(|(cid, import)| !import.is_settled && is_due(cid));
+        let settled = Vec::from_iter(unsettled.map(|(cid, import)| (*cid, Import { is_settled: true, ..*import })));
+        if settled.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        roots.extend(settled.iter().copied());
+        self.append(&lines(settled.into_iter().map(|(cid, import)| (cid, Some(import))))).and_then(|()| self.sync())
     }
 
     /// Removes roots. That is durable after [`sync`](Self::sync).
@@ -151,7 +163,7 @@ impl Import {
         let counts = if *owner == Owner::SHARED {
             has_caught_up || made_at > self.at
         } else {
-            has_caught_up && made_at < self.at
+            has_caught_up && !self.is_settled && made_at < self.at
         };
         covers && counts && !request.is_expired(now)
     }
@@ -192,7 +204,7 @@ impl Node {
         let has_caught_up = imports.has_caught_up.load(Ordering::SeqCst);
         self.hand_over_imports(imports.all().into_iter().map(|(cid, _)| cid))?;
         if has_caught_up {
-            imports.settle()?;
+            imports.settle(|_| true)?;
         }
         let damages = Some(self.store.damages());
         let (last, lacking) = imports.damage.lock().clone();
@@ -212,7 +224,11 @@ fn read(bytes: &[u8]) -> BTreeMap<Cid, Import> {
     for line in String::from_utf8_lossy(bytes).lines() {
         let Some((words, Ok(cid))) = line.rsplit_once(' ').map(|(words, cid)| (words, cid.parse())) else { continue };
         match words.split_once(' ').map(|(kind, at)| (kind, at.parse())) {
-            Some((kind @ ("r" | "d"), Ok(at))) => _ = roots.insert(cid, Import { is_recursive: kind == "r", at }),
+            Some((kind @ ("r" | "d" | "R" | "D"), Ok(at))) => {
+                let import =
+                    Import { is_recursive: matches!(kind, "r" | "R"), at, is_settled: matches!(kind, "R" | "D") };
+                roots.insert(cid, import);
+            }
             None if words == "-" => _ = roots.remove(&cid),
             _ => {}
         }
@@ -222,7 +238,10 @@ fn read(bytes: &[u8]) -> BTreeMap<Cid, Import> {
 
 fn lines(changes: impl Iterator<Item = (Cid, Option<Import>)>) -> String {
     let line = |(cid, import)| match import {
-        Some(Import { is_recursive, at }) => format!("{} {at} {cid}\n", if is_recursive { 'r' } else { 'd' }),
+        Some(Import { is_recursive, at, is_settled }) => {
+            let kind = if is_recursive { 'r' } else { 'd' };
+            format!("{} {at} {cid}\n", if is_settled { kind.to_ascii_uppercase() } else { kind })
+        }
         None => format!("- {cid}\n"),
     };
     changes.map(line).collect()
@@ -240,7 +259,7 @@ mod tests {
 
     #[test]
     fn only_a_current_request_for_all_of_an_import_takes_its_place() {
-        let import = Import { is_recursive: true, at: 100 };
+        let import = Import { is_recursive: true, at: 100, is_settled: false };
         let at = |seconds| Timestamp::from_unix(seconds, 0);
         let made = |seconds| Pin { timestamp: at(seconds), ..Pin::new(numbered_cid(1), Default::default()) };
         let replaces =
@@ -255,6 +274,23 @@ mod tests {
             [expired, Pin { max_depth: 0, ..made(150) }].map(|pin| replaces(&Owner::SHARED, &pin)),
             [[false; 2]; 2]
         );
+    }
+
+    #[test]
+    fn a_settled_import_yields_to_no_tenant_also_after_a_restart() {
+        let (folder, cid) = (tempfile::tempdir().expect("a folder"), numbered_cid(1));
+        let imports = Imports::open(folder.path()).expect("opened");
+        imports.add(&[(cid, true)]).expect("added");
+        let old = Pin { timestamp: Timestamp::from_unix(1, 0), ..Pin::new(cid, Default::default()) };
+        let yields = || {
+            let import = Imports::open(folder.path()).expect("opened").roots.lock()[&cid];
+            [Owner::user("ann"), Owner::SHARED].map(|owner| import.is_replaced_by((&owner, &old), true, old.timestamp))
+        };
+        assert_eq!(yields(), [true, true]);
+
+        imports.settle(|_| true).expect("settled");
+
+        assert_eq!(yields(), [false, true]);
     }
 
     #[test]
