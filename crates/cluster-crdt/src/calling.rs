@@ -32,14 +32,15 @@ pub(crate) struct Caller {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cluster_name: String,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) trust: Arc<RwLock<Trusted>>,
 }
 
 impl Caller {
     /// Makes the calls as they arrive. The replica has at most one under way for each peer and set.
-    pub(crate) async fn run(self, mut calls: UnboundedReceiver<Call>, trust: Arc<RwLock<Trusted>>, orders: Orders) {
+    pub(crate) async fn run(self, mut calls: UnboundedReceiver<Call>, orders: Orders) {
         let complaint = Mutex::new(Rarely::default());
         let call = async |(peer, space, request): Call| {
-            let is_trusted = trust.read().includes(&peer);
+            let is_trusted = self.trust.read().includes(&peer);
             let reply = match is_trusted {
                 true => self.call(peer, space, &request, &orders).await,
                 false => Err(RpcError::new(RpcErrorKind::Unauthorized, "it is not trusted any more")),
@@ -73,8 +74,12 @@ impl Caller {
         };
         let reply = reply.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "no reply in time"))??;
         let mut reply = Reply::decode(reply).map_err(|error| RpcError::new(RpcErrorKind::Failed, error.to_string()))?;
+        let is_follower = reply.report.as_ref().is_some_and(|report| report.is_follower);
         if let Some(report) = reply.report.take().filter(|_| reply.cluster_name.as_ref() == Some(&self.cluster_name)) {
             orders.send(Order::event(Event::Report(peer, *report))).await;
+        }
+        if is_follower && !self.trust.read().takes_from_followers() {
+            return Err(RpcError::new(RpcErrorKind::Unauthorized, "it is a follower, and can trust a removed peer"));
         }
         Ok(reply)
     }

@@ -174,7 +174,7 @@ impl CrdtConsensus {
         let mut reply = replied.await.map_err(|_| ConsensusError::NotRunning)??;
         reply.cluster_name = Some(self.config.cluster_name.clone());
         let report = self.shared.report(&self.settings(), |peer| self.trust.read().includes(peer));
-        reply.report = report.awaits_peer().then(|| Box::new(report));
+        reply.report = (report.awaits_peer() || report.is_follower).then(|| Box::new(report));
         Ok(reply.encode_to_vec().into())
     }
 
@@ -188,6 +188,7 @@ impl CrdtConsensus {
             clock: Arc::clone(&self.parts.clock),
             cluster_name: self.config.cluster_name.clone(),
             shared: Arc::clone(&self.shared),
+            trust: Arc::clone(&self.trust),
         }
     }
 
@@ -287,11 +288,13 @@ impl CrdtConsensus {
             let (pubsub, clock) = (Arc::clone(&self.parts.pubsub), Arc::clone(&self.parts.clock));
             let (mut messages, inbound) = (pubsub.subscribe(&topic, Arc::clone(&accepts)), orders.clone());
             tasks.spawn_until_stopped("crdt-announce", Arc::clone(own).keep_publishing(pubsub, topic, clock));
+            let trust = Arc::clone(&self.trust);
             tasks.spawn_until_stopped("crdt-inbound", async move {
                 let mut complaint = Rarely::default();
                 while let Some(message) = messages.next().await {
                     match read(message.from, &message.data) {
                         _ if message.from == me => {}
+                        Some(Event::Announced(_, it)) if it.is_follower && !trust.read().takes_from_followers() => {}
                         // If the queue is full, this is dropped: it is announced again later.
                         Some(event) => drop(inbound.try_send(Order::event(event))),
                         None if complaint.may_log() => {
@@ -311,7 +314,7 @@ impl CrdtConsensus {
         wants: mpsc::UnboundedReceiver<Want>,
         tasks: &TaskScope,
     ) {
-        tasks.spawn_until_stopped("crdt-call", self.caller().run(calls, Arc::clone(&self.trust), orders.clone()));
+        tasks.spawn_until_stopped("crdt-call", self.caller().run(calls, orders.clone()));
         let (clock, blocks) = (Arc::clone(&self.parts.clock), ReplicaBlocks(Arc::clone(&self.parts.store)));
         let fetching = Fetching { exchange: Arc::clone(&self.parts.exchange), clock, orders: orders.clone(), blocks };
         tasks.spawn_until_stopped("crdt-fetch", fetching.run(wants));

@@ -15,6 +15,11 @@ impl Trusted {
         (self.own.includes(peer) || self.recorded.given.contains(peer)) && !self.recorded.ended.contains(peer)
     }
 
+    /// A follower gets no records, so it keeps taking the changes of a peer whose trust has ended, and would pass them on.
+    pub(crate) fn takes_from_followers(&self) -> bool {
+        self.recorded.ended.is_empty()
+    }
+
     /// `None`: all that were not removed.
     pub(crate) fn listed(&self) -> Option<BTreeSet<PeerId>> {
         let Trust::These(own) = &self.own else { return None };

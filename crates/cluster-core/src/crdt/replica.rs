@@ -216,7 +216,11 @@ impl Replica {
     #[must_use]
     pub fn announcement(&self) -> Option<Announcement> {
         let (pins, records) = (self.pins.announcement(), self.records.announcement());
-        (pins.is_some() || records.is_some()).then_some(Announcement { pins, records })
+        (pins.is_some() || records.is_some()).then_some(Announcement {
+            pins,
+            records,
+            is_follower: self.pins.settings.is_follower,
+        })
     }
 
     /// The monotonic time since which this peer lacks changes of the pinset that it has heard of.

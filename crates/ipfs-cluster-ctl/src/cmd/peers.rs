@@ -214,7 +214,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
     client.peer_rm(peer).await?;
     for title in with_own_trust {
         eprintln!(
-            "warning: peer {} is a Go peer, an earlier build or a follower, and can pass the changes of {name} on while its \
+            "warning: peer {} is a Go peer, an earlier build or a follower, and accepts the changes of {name} while its \
              trusted_peers have {peer} or \"*\": change them, and restart it",
             terminal::harmless(&title)
         );

@@ -58,8 +58,9 @@ pub struct Report {
     waits: bool,
     #[prost(bool, tag = "5")]
     has_set: bool,
+    /// Whether it is from a follower.
     #[prost(bool, tag = "6")]
-    is_follower: bool,
+    pub is_follower: bool,
     /// The first of `all_awaited`, for earlier builds.
     #[prost(bytes = "vec", tag = "20")]
     awaited: Vec<u8>,

@@ -48,7 +48,7 @@ impl Goal {
     #[must_use]
     pub fn announcement(&self) -> Announcement {
         let of = |space| self.last.clone().filter(|_| self.space == space);
-        Announcement { pins: of(Space::Pins), records: of(Space::Records) }
+        Announcement { pins: of(Space::Pins), records: of(Space::Records), is_follower: false }
     }
 }
 

@@ -15,6 +15,9 @@ pub struct Announcement {
     pub(in crate::crdt) pins: Option<Progress>,
     #[prost(message, optional, tag = "2")]
     pub(in crate::crdt) records: Option<Progress>,
+    /// Whether it is from a follower.
+    #[prost(bool, tag = "3")]
+    pub is_follower: bool,
 }
 
 impl Announcement {
@@ -165,7 +168,7 @@ pub struct Reply {
     /// The name of the peer's cluster. Earlier builds do not send it.
     #[prost(string, optional, tag = "5")]
     pub cluster_name: Option<String>,
-    /// The peer's report, while it knows a peer of the reference. So nobody gets its changes without knowing of that one.
+    /// The peer's report, while it knows a peer of the reference, or is a follower. So nobody gets its changes without knowing that.
     #[prost(message, optional, boxed, tag = "6")]
     pub report: Option<Box<Report>>,
 }

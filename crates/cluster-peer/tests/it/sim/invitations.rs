@@ -204,6 +204,25 @@ fn a_peer_that_has_found_a_cluster_with_users_is_closed_until_that_trusts_it() {
 }
 
 #[test]
+fn a_follower_passes_on_no_change_of_a_removed_peer() {
+    let trusting = |number| Setup { trusted: vec![name_of(number).to_string()], ..setup(-1, -1) };
+    let cluster = Cluster::from_seed(1, vec![trusting(0), trusting(0), Setup { follows: true, ..trusting(0) }]);
+    assert!([1, 2].into_iter().all(|number| admits(&cluster, 0, invite(&cluster, 0), number)));
+    cluster.pin(0, 1);
+    cluster.run(120);
+    cluster.net.partition(&[&[name_of(0)], &[name_of(1), name_of(2)]]);
+    cluster.ask(1, |c| async move { c.peer_remove(name_of(0)).await }).expect("removed");
+    cluster.ask(0, |c| async move { c.unpin(&super::cluster::cid(1)).await }).expect("unpinned");
+
+    cluster.net.partition(&[&[name_of(0), name_of(2)], &[name_of(1)]]);
+    cluster.run(120);
+    cluster.net.heal();
+    cluster.run(300);
+
+    assert_eq!([1, 2].map(|at| cluster.stored(at, 1).is_some()), [true, false]);
+}
+
+#[test]
 fn a_follower_learns_that_the_members_have_users() {
     let cluster = Cluster::with(vec![setup(-1, -1), Setup { follows: true, ..setup(-1, -1) }]);
     let has_users = || cluster.ask(1, |c| async move { c.await_records(Vec::new()).await }).has_users;
