@@ -614,7 +614,7 @@ impl IpfsConnector for Embedded {
         }
         warnings.extend(self.check_has_pins().await.err().map(|error| error.to_string()));
         warnings.extend(self.node.files_warning());
-        warnings.extend(self.node.own.imports.warning());
+        warnings.extend(self.node.own.imports.warning(self.node.store.damages()));
         warnings.extend(self.node.own.denied.warnings());
         if let Some(host) = &self.node.sources.outside
             && host.announces_late().await.map_err(ConnectorError::Unavailable)?

@@ -133,9 +133,13 @@ impl Imports {
             .map(|(cid, depth)| if depth.is_none() { Root::Pinned(*cid, None) } else { Root::Single(*cid) }))
     }
 
-    pub(crate) fn warning(&self) -> Option<String> {
-        let damaged = self.damage.lock().1.clone();
-        let first = damaged.iter().find(|root| self.contains(root))?;
+    /// `damages` is how often the store has noticed damage by now.
+    pub(crate) fn warning(&self, damages: u64) -> Option<String> {
+        let (searched, damaged) = self.damage.lock().clone();
+        let Some(first) = damaged.iter().find(|root| self.contains(root)) else {
+            let is_due = searched != Some(damages) && !lock_blocking(&self.roots).is_empty();
+            return is_due.then(|| "it is still looking for damage in its imported roots".into());
+        };
         Some(format!(
             "the imported root {first} lacks a block (bring its disk back, import it again, or unpin \
              it with `ipfs-cluster-service embedded rm`)"
@@ -178,7 +182,12 @@ impl Node {
             let Some(import) = imports.roots.lock().get(cid).copied() else { return false };
             let replaces =
                 |request: (&Owner, &Pin)| import.is_replaced_by(request, has_caught_up, self.clock.now().wall);
-            wanted.pinset.requests(cid).is_ok_and(|requests| requests.by_owner.iter().any(replaces))
+            // The tracker neither checks nor releases a copy that it has never been asked for.
+            let is_own = |pin: Pin| !pin.is_remote_to(&wanted.rpc.me());
+            wanted
+                .pinset
+                .requests(cid)
+                .is_ok_and(|all| all.by_owner.iter().any(replaces) && all.pin().is_some_and(is_own))
         };
         imports.end(&Vec::from_iter(cids.into_iter().filter(is_taken)))
     }
@@ -189,13 +198,16 @@ impl Node {
         if lock_blocking(&imports.roots).is_empty() {
             return Ok(());
         }
+        // First, because a member that hangs delays the rest.
+        self.blocking(Self::trace_imports).await?;
         if !imports.has_caught_up.load(Ordering::SeqCst)
             && let Some(peer) = self.gc_roots()
             && peer.update_removals().await
         {
             imports.has_caught_up.store(true, Ordering::SeqCst);
+            self.blocking(Self::trace_imports).await?;
         }
-        self.blocking(Self::trace_imports).await
+        Ok(())
     }
 
     /// Searches after a start, after new damage, and as long as there is any.

@@ -103,7 +103,7 @@ impl CheckPass for Pass {
         }
         let searched = node.blocking(Node::trace_files).await.and(node.look_at_imports().await);
         problems.extend(searched.err().map(|error| error.to_string()));
-        problems.extend(node.files_warning().into_iter().chain(node.own.imports.warning()));
+        problems.extend(node.files_warning().into_iter().chain(node.own.imports.warning(node.store.damages())));
         problems
     }
 }
