@@ -58,11 +58,10 @@ pub(crate) async fn run(
         history.set_restore(Some((job.started_at, &backup.id))).await?;
     }
     // A restore must also do its work while members are lost.
-    let caught_up = rpc.call::<Cluster::CatchUpWithAll>(Target::Local, ()).await;
+    let caught_up = rpc.call::<Cluster::CatchUpWithRemovals>(Target::Local, ()).await;
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
-    let has_skipped = Cell::new(false);
-    let has_met_existing = restore_pins(job, (rpc, adder), backup, files, (order, &has_skipped)).await?;
+    let Met { has_met_existing, has_skipped } = restore_pins(job, (rpc, adder), backup, files, order).await?;
     if !is_search(order) {
         node::announce(job, &survey.backups, later).await?;
     }
@@ -71,7 +70,7 @@ pub(crate) async fn run(
             "the restore has ended, but another member can have removed pins that seem to exist, so repeat it: {error}"
         )));
     }
-    if has_skipped.get()
+    if has_skipped
         && let Ok(seconds @ CLOCK_AHEAD_MIN_SECS..) = rpc.call::<Cluster::ClockAhead>(Target::Local, ()).await
     {
         return Err(Error::Invalid(format!(
@@ -121,14 +120,22 @@ async fn report_choice(
     Ok(())
 }
 
-/// Returns whether the cluster had any of them.
+/// What the result of a restore rests on.
+struct Met {
+    /// Whether the cluster had any of the pins.
+    has_met_existing: bool,
+    /// Whether a request has counted as expired.
+    has_skipped: bool,
+}
+
 async fn restore_pins(
     job: &Job,
     (rpc, adder): (&Rpc, &dyn Adder),
     backup: &Stored,
     files: Vec<&str>,
-    (order, has_skipped): (&RestoreOrder, &Cell<bool>),
-) -> Result<bool> {
+    order: &RestoreOrder,
+) -> Result<Met> {
+    let has_skipped = &Cell::new(false);
     let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
     let versions = Versions::of_backup(job, backup).await?;
@@ -181,7 +188,7 @@ async fn restore_pins(
     for cid in unmatched {
         job.pin_failed(&Pin::new(cid, Default::default()), "no such pin in this backup matches".into()).await;
     }
-    Ok(restorer.has_met_existing.get())
+    Ok(Met { has_met_existing: restorer.has_met_existing.get(), has_skipped: has_skipped.get() })
 }
 
 fn is_named(order: &RestoreOrder) -> bool {

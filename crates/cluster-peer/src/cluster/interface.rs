@@ -394,6 +394,11 @@ impl Reports for MainCluster {
         if GcRoots::update_settings(self).await { Ok(()) } else { Err(ClusterError::NotReady(super::missed::NOT_ALL)) }
     }
 
+    async fn catch_up_with_removals(&self) -> Result<(), ClusterError> {
+        self.catch_up_with_all().await?;
+        if self.have_all_announced().await { Ok(()) } else { Err(ClusterError::NotReady(super::missed::UNANNOUNCED)) }
+    }
+
     async fn clock_ahead_secs(&self) -> Result<u64, ClusterError> {
         Ok(self.clock_ahead(&self.roster.voters().await?).as_secs())
     }
@@ -468,13 +473,8 @@ impl GcRoots for MainCluster {
             || !self.lacks_pinset() && self.has_acknowledged_changes().await && self.load_settings().is_ok()
     }
 
-    /// A peer of the reference shows only the pins that it has, so it needs the time to announce a removal.
     async fn update_removals(&self) -> bool {
-        let Ok(members) = self.roster.voters().await else { return false };
-        let has_announced = |peer: &PeerId| {
-            *peer == self.parts.rpc.me() || self.roster.is_up_for(peer, super::readiness::ANNOUNCED_WITHIN)
-        };
-        (!self.roster.can_have_open_batches() || members.iter().all(has_announced)) && self.update_settings().await
+        self.have_all_announced().await && self.update_settings().await
     }
 
     fn trash_retention(&self) -> Duration {

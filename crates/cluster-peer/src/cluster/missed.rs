@@ -15,6 +15,7 @@ const TOO_FEW: &str = "too few members say what they have, so this peer can lack
                        are down, or remove them with `ipfs-cluster-ctl peers rm`";
 pub(super) const NOT_ALL: &str = "not all members say what they have, so this peer can lack changes: retry, start those that are down, \
                                   or remove them with `ipfs-cluster-ctl peers rm`";
+pub(super) const UNANNOUNCED: &str = "a Go peer or an earlier build has not been connected for long enough to announce its removals: retry in three minutes";
 const BEHIND: &str = "this peer has not received all pins of the Go peers yet: retry in a minute";
 
 impl MainCluster {
@@ -55,6 +56,14 @@ impl MainCluster {
             self.has_changes_of(self.roster.voters().await?).await
         };
         in_time(&*self.parts.clock, CALL_TIMEOUT, asking).await == Some(Ok(true))
+    }
+
+    /// A peer of the reference shows only the pins that it has, so it needs the time to announce a removal.
+    pub(super) async fn have_all_announced(&self) -> bool {
+        let Ok(members) = self.roster.voters().await else { return false };
+        let has_announced =
+            |peer: &PeerId| *peer == self.parts.rpc.me() || self.roster.is_up_for(peer, ANNOUNCED_WITHIN);
+        !self.roster.can_have_open_batches() || members.iter().all(has_announced)
     }
 
     async fn has_changes_of(&self, members: BTreeSet<PeerId>) -> Result<bool, ClusterError> {
