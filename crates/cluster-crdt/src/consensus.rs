@@ -129,7 +129,11 @@ impl CrdtConsensus {
         let (changes, _) = broadcast::channel(CHANGES_BEHIND_MAX);
         let notes = Arc::new(Notes::new(Arc::clone(&parts.store)));
         let (trust, greeted) = (
-            Arc::new(RwLock::new(Trusted { own: trust, recorded: RecordedTrust::default() })),
+            Arc::new(RwLock::new(Trusted {
+                own: trust,
+                recorded: RecordedTrust::default(),
+                takes_from_followers: parts.is_follower,
+            })),
             watch::Sender::default(),
         );
         Ok(Self {
@@ -294,7 +298,7 @@ impl CrdtConsensus {
                 while let Some(message) = messages.next().await {
                     match read(message.from, &message.data) {
                         _ if message.from == me => {}
-                        Some(Event::Announced(_, it)) if it.is_follower && !trust.read().takes_from_followers() => {}
+                        Some(Event::Announced(_, it)) if it.is_follower && !trust.read().takes_from_followers => {}
                         // If the queue is full, this is dropped: it is announced again later.
                         Some(event) => drop(inbound.try_send(Order::event(event))),
                         None if complaint.may_log() => {
@@ -511,6 +515,10 @@ impl Consensus for CrdtConsensus {
 
     fn set_recorded_trust(&self, trust: RecordedTrust) {
         self.trust.write().recorded = trust;
+    }
+
+    fn take_from_followers(&self, takes: bool) {
+        self.trust.write().takes_from_followers = takes || self.parts.is_follower;
     }
 
     fn distrust(&self, peer: &PeerId) {

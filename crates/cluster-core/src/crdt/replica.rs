@@ -206,10 +206,10 @@ impl Replica {
         &self.bridge.walks
     }
 
-    /// The heads of the bridge, as long as a peer needs it.
+    /// The heads of the bridge, as long as a peer needs it. A follower passes none on.
     #[must_use]
     pub fn heads_to_announce(&self) -> Vec<Cid> {
-        self.bridge.heads_to_announce()
+        if self.pins.settings.is_follower { Vec::new() } else { self.bridge.heads_to_announce() }
     }
 
     /// What this peer has, for the others. `None` while it has nothing.

@@ -201,6 +201,7 @@ impl MainCluster {
                     self.arrival.send_replace(Arrival::Awaited);
                     sleep(clock, LOOK_EVERY).await;
                 }
+                self.parts.consensus.take_from_followers(false);
                 let _its_worker_reports_it = self.load_settings();
                 let was_awaited = self.awaited.lock().take().is_some();
                 let _next_start_asks_again = was_awaited.then(|| self.store_awaited());
@@ -221,7 +222,7 @@ impl MainCluster {
         // Before the members are listed: a pin that one of them sends meanwhile is not that of a founder.
         let has_pins = self.state.is_empty() == Ok(false);
         self.connect_contacts().await;
-        let members = self.known_members();
+        let members = self.sources_of_pinset().await;
         let with_address = Vec::from_iter(members.iter().copied().filter(|peer| self.has_address(peer)));
         let (witnesses, named): (Vec<_>, Vec<_>) =
             join_all(members.iter().map(|peer| self.witness(*peer))).await.into_iter().unzip();
@@ -235,6 +236,23 @@ impl MainCluster {
             return None;
         }
         Some(Arrival::of(&witnesses, has_pins, is_early))
+    }
+
+    /// Followers have no changes of their own, and can have those of a removed peer. So a member turns to them only if it has
+    /// begun without pins, and knows nobody else.
+    async fn sources_of_pinset(&self) -> Vec<PeerId> {
+        let consensus = &self.parts.consensus;
+        let is_follower = |peer: &PeerId| !self.config.follower_mode && self.roster.is_follower(peer);
+        let (followers, members): (Vec<_>, Vec<_>) = self.known_members().into_iter().partition(is_follower);
+        let is_alone = members.is_empty() && self.roster.met().is_empty();
+        let is_last_resort = is_alone && !followers.is_empty() && self.awaited.lock().is_some();
+        consensus.take_from_followers(is_last_resort);
+        if !is_last_resort {
+            return members;
+        }
+        // Their last announcements were ignored.
+        let _their_answers_show_it = join_all(followers.iter().map(|peer| consensus.catch_up_with(*peer))).await;
+        followers
     }
 
     async fn connect_contacts(&self) {

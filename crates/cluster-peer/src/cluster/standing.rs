@@ -141,7 +141,7 @@ impl MainCluster {
         asked.retain(|peer| connected.contains(peer));
         if asked.is_empty() {
             // It does not learn of their successors.
-            asked.extend(connected.iter().take(ASKED_MAX));
+            asked.extend(connected.iter().filter(|peer| !self.roster.is_follower(peer)).take(ASKED_MAX));
         }
         asked.retain(|peer| !inquiry.standing.has_users && !inquiry.due_at.contains_key(peer));
         let ask = |peer: &PeerId| {

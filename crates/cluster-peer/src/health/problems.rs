@@ -100,7 +100,7 @@ impl Health {
                  it with `up --join ADDRESS`"
             }
             Leadership::EveryPeer => {
-                "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored, or else check its \
+                "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored or one was removed, and check its \
                  consensus.crdt.trusted_peers"
             }
             _ => {

@@ -264,10 +264,14 @@ impl Roster {
 
     /// Whether a member is trusted, and no follower.
     pub(crate) fn is_voter(&self, peer: &PeerId) -> bool {
+        self.consensus.trusts(peer) && !self.is_follower(peer)
+    }
+
+    /// Whether the last ping of a peer says that it is a follower.
+    pub(crate) fn is_follower(&self, peer: &PeerId) -> bool {
         // The first test spares most pings the parsing.
         let is_follower = |text: String| text.contains("follower") && Heard::of(text).notes.follower;
-        self.consensus.trusts(peer)
-            && !self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
+        self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
     }
 
     /// Whether a member can have acknowledged changes in an open batch, where no other sees them: one of the reference, present or

@@ -293,7 +293,8 @@ fn warn_of_unreached(titles: Option<Vec<String>>, name: &str) {
     };
     for title in &titles {
         eprintln!(
-            "warning: peer {} does not answer, and accepts the changes of {name} until it reaches another member",
+            "warning: peer {} does not answer, and accepts the changes of {name} until it reaches another member, or as a follower while its \
+             trusted_peers have that peer",
             terminal::harmless(title)
         );
     }

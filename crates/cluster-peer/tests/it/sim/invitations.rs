@@ -223,6 +223,25 @@ fn a_follower_passes_on_no_change_of_a_removed_peer() {
 }
 
 #[test]
+fn only_a_member_that_knows_no_other_takes_its_pinset_from_a_follower() {
+    for has_other in [false, true] {
+        let follower = Setup { follows: true, ..setup(-1, -1) };
+        let mut cluster =
+            Cluster::with([setup(-1, -1), follower].into_iter().chain(has_other.then(|| setup(-1, -1))).collect());
+        cluster.pin(0, 1);
+        cluster.run(120);
+        (2..cluster.peers.len()).for_each(|other| cluster.crash(other));
+
+        cluster.change(0, Peer::stop);
+        cluster.change(0, |peer, ground| peer.import(&[], &[], ground));
+        cluster.change(0, Peer::start);
+        cluster.run(300);
+
+        assert_eq!(cluster.stored(0, 1).is_some(), !has_other);
+    }
+}
+
+#[test]
 fn a_follower_learns_that_the_members_have_users() {
     let cluster = Cluster::with(vec![setup(-1, -1), Setup { follows: true, ..setup(-1, -1) }]);
     let has_users = || cluster.ask(1, |c| async move { c.await_records(Vec::new()).await }).has_users;
