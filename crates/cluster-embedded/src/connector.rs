@@ -289,6 +289,7 @@ impl Component for Embedded {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         self.start_upkeep(tasks);
         tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
+        tasks.spawn_until_stopped("ipfs imports", Arc::clone(&self.node).compare_imports());
         if !self.node.config.disks.is_empty() {
             tasks.spawn_until_stopped("ipfs lost disks", Arc::clone(&self.node).watch_disks());
         }
@@ -329,12 +330,9 @@ impl IpfsConnector for Embedded {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        // An unpin can follow before the next look at all imports.
-        if self.node.own.imports.contains(&pin.cid) {
-            let cid = pin.cid;
-            let _the_next_look_retries = self.node.blocking(move |node| node.hand_over_imports([cid])).await;
-        }
-        if self.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
+        // An import can be years old, so its row does not show that the blocks are good.
+        let is_imported = self.node.own.imports.contains(&pin.cid);
+        if !is_imported && self.pin_ls_cid(pin).await?.satisfies(pin.max_depth) {
             self.delivered.release(&pin.cid);
             return Ok(());
         }
@@ -356,6 +354,10 @@ impl IpfsConnector for Embedded {
         if pinned.is_ok() {
             self.metrics.ipfs_pins.add(i64::from(is_new));
             self.delivered.release(&pin.cid);
+        }
+        if pinned.is_ok() && is_imported {
+            let cid = pin.cid;
+            let _it_stays_imported = self.node.blocking(move |node| node.hand_over_imports([cid])).await;
         }
         let refused = refused.into_inner();
         match pinned {
@@ -586,6 +588,12 @@ impl IpfsConnector for Embedded {
 
     fn is_imported(&self, cid: &Cid) -> bool {
         self.node.own.imports.contains(cid)
+    }
+
+    fn imported(&self) -> Vec<IpfsPin> {
+        let status =
+            |depth: Option<u32>| if depth.is_none() { IpfsPinStatus::Recursive } else { IpfsPinStatus::Direct };
+        self.node.own.imports.all().into_iter().map(|(cid, depth)| IpfsPin { cid, status: status(depth) }).collect()
     }
 
     async fn end_import(&self, cid: &Cid) -> Result<(), ConnectorError> {

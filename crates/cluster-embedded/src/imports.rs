@@ -6,9 +6,10 @@
 
 use crate::node::Node;
 use crate::store::{BlockError, Root};
+use cluster_component::backoff::Backoff;
 use cluster_component::component::StateRead;
-use cluster_component::errors::ConnectorError;
 use cluster_component::file::{self, PRIVATE};
+use cluster_component::ports::sleep;
 use cluster_component::tasks::lock_blocking;
 use cluster_types::{Cid, Owner, Pin, PinType, Timestamp};
 use dag::check::Checked;
@@ -19,9 +20,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 const NAME: &str = "imported";
+
+/// The pauses while a member is away.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Import {
@@ -192,32 +196,25 @@ impl Node {
         imports.end(&Vec::from_iter(cids.into_iter().filter(is_taken)))
     }
 
-    /// Hands over what the pinset has, and looks for damage in the rest.
-    pub(crate) async fn look_at_imports(self: &Arc<Self>) -> Result<(), ConnectorError> {
-        let imports = &self.own.imports;
-        if lock_blocking(&imports.roots).is_empty() {
-            return Ok(());
-        }
-        // First, because a member that hangs delays the rest.
-        self.blocking(Self::trace_imports).await?;
-        if !imports.has_caught_up.load(Ordering::SeqCst)
-            && let Some(peer) = self.gc_roots()
-            && peer.update_removals().await
-        {
+    /// Hands the new imports over to the requests that they have supplied, once the peer has the current pinset. Later requests take
+    /// over when their pins have read the blocks.
+    pub(crate) async fn compare_imports(self: Arc<Self>) {
+        let Some(peer) = self.gc_roots().filter(|_| !lock_blocking(&self.own.imports.roots).is_empty()) else { return };
+        let compare = |node: &Self| {
+            let imports = &node.own.imports;
             imports.has_caught_up.store(true, Ordering::SeqCst);
-            self.blocking(Self::trace_imports).await?;
+            let new = Vec::from_iter(imports.roots.lock().iter().filter(|(_, it)| !it.is_settled).map(|(cid, _)| *cid));
+            node.hand_over_imports(new).and_then(|()| imports.settle(|_| true))
+        };
+        let mut pauses = PAUSES;
+        while !peer.update_removals().await || self.blocking(compare).await.is_err() {
+            sleep(&*self.clock, pauses.next_pause()).await;
         }
-        Ok(())
     }
 
-    /// Searches after a start, after new damage, and as long as there is any.
-    fn trace_imports(&self) -> Result<(), BlockError> {
+    /// Searches for missing blocks after a start, after new damage, and as long as there is any.
+    pub(crate) fn trace_imports(&self) -> Result<(), BlockError> {
         let imports = &self.own.imports;
-        let has_caught_up = imports.has_caught_up.load(Ordering::SeqCst);
-        self.hand_over_imports(imports.all().into_iter().map(|(cid, _)| cid))?;
-        if has_caught_up {
-            imports.settle(|_| true)?;
-        }
         let damages = Some(self.store.damages());
         let (last, lacking) = imports.damage.lock().clone();
         let is_due = |cid: &Cid| last != damages || lacking.binary_search(cid).is_ok();

@@ -206,6 +206,12 @@ impl Repository {
         Ok(self.imports.sync()?)
     }
 
+    /// Whether a root is [kept](Self::keep).
+    #[must_use]
+    pub fn is_kept(&self, root: &Cid) -> bool {
+        self.imports.contains(root)
+    }
+
     /// The roots of all pins and imports.
     ///
     /// # Errors

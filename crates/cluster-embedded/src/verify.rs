@@ -101,7 +101,7 @@ impl CheckPass for Pass {
             problems
                 .extend(read.err().filter(|_| problems.is_empty()).map(|error| format!("cannot read {root}: {error}")));
         }
-        let searched = node.blocking(Node::trace_files).await.and(node.look_at_imports().await);
+        let searched = node.blocking(|node| node.trace_files().and(node.trace_imports())).await;
         problems.extend(searched.err().map(|error| error.to_string()));
         problems.extend(node.files_warning().into_iter().chain(node.own.imports.warning(node.store.damages())));
         problems
@@ -215,7 +215,7 @@ impl Node {
             };
             let looked = self.blocking(look).await;
             let traced = self.trace().await;
-            if let Err(error) = looked.and(traced).and(self.look_at_imports().await) {
+            if let Err(error) = looked.and(traced).and(self.blocking(Self::trace_imports).await) {
                 tracing::warn!(%error, "cannot check the blocks of the embedded IPFS node; retrying");
             }
             let took = self.clock.now().mono.saturating_sub(begun);

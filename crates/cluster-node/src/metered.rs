@@ -226,6 +226,10 @@ impl IpfsConnector for Metered {
         self.inner.is_imported(cid)
     }
 
+    fn imported(&self) -> Vec<IpfsPin> {
+        self.inner.imported()
+    }
+
     async fn end_import(&self, cid: &Cid) -> Result<(), ConnectorError> {
         self.inner.end_import(cid).await
     }

@@ -126,7 +126,7 @@ impl Repository {
         repository.close().map(|()| bytes)
     }
 
-    /// The roots that the node has pinned, and that the pinset lacks. This takes about 200 bytes of memory for each pin.
+    /// The imported roots, and others that the node has pinned and the pinset lacks. This takes about 200 bytes of memory for each pin.
     ///
     /// # Errors
     /// As [`open`](Self::open), and when the peer can lack its pinset.
@@ -134,6 +134,7 @@ impl Repository {
         let repository = Self::open(configuration, folder)?;
         let mut roots = repository.node.roots()?;
         roots.retain(|root| is_upload(&*repository.store, root) != Ok(true));
+        let imported = Vec::from_iter(roots.iter().copied().filter(|root| repository.node.is_kept(root)));
         let has_begun = cluster_peer::former::has_begun(&*repository.store)?;
         repository.close()?;
         let state = Offline::open(configuration, folder)?;
@@ -143,6 +144,7 @@ impl Repository {
         state.each(&mut |pin| {
             roots.remove(&pin.cid);
         })?;
+        roots.extend(imported);
         Ok(roots)
     }
 

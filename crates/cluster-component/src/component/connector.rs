@@ -286,6 +286,11 @@ pub trait IpfsConnector: Component {
         false
     }
 
+    /// All [those roots](Self::is_imported).
+    fn imported(&self) -> Vec<IpfsPin> {
+        Vec::new()
+    }
+
     /// Ends [that](Self::is_imported). A pin of the root stays.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 use super::Drainer;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_types::{Cid, IpfsPinStatus};
+use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Pin, PinType};
 use futures::TryStreamExt;
 use std::sync::Arc;
 
@@ -16,10 +16,18 @@ impl Drainer<'_> {
         let state = self.parts.consensus.state();
         let empty: Cid = EMPTY_DIRECTORY.parse().expect("it is a CID");
         let mut pages = Arc::clone(&self.parts.connector).pin_ls(&[IpfsPinStatus::Recursive, IpfsPinStatus::Direct]);
-        let mut count = 0;
+        let connector = &self.parts.connector;
+        // An import needs no pin at the daemon, and that of the pinset can be for its root alone.
+        let is_listed = |root: &IpfsPin| {
+            let covers =
+                |pin: Pin| root.status == IpfsPinStatus::Direct || pin.max_depth != 0 || pin.kind == PinType::Meta;
+            state.get(&root.cid).is_ok_and(|pin| pin.is_some_and(covers))
+        };
+        let mut count = blocking(|| connector.imported().iter().filter(|root| !is_listed(root)).count());
         while let Some(page) = pages.try_next().await? {
-            count +=
-                blocking(|| page.iter().filter(|pin| pin.cid != empty && state.contains(&pin.cid) != Ok(true)).count());
+            let is_unlisted =
+                |cid: &Cid| *cid != empty && state.contains(cid) != Ok(true) && !connector.is_imported(cid);
+            count += blocking(|| page.iter().filter(|pin| is_unlisted(&pin.cid)).count());
         }
         Ok(count as u64)
     }

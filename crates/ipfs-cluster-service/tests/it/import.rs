@@ -159,24 +159,40 @@ fn proc_damage_in_an_imported_root_is_reported_and_a_repeated_import_heals_it() 
     let content = tree::bytes(1, 600_000);
     let file = written(home.path(), "made.car", &car_of(&content).1);
     let root = imported(home.path(), &["--car", &file]).remove(0);
-    let rot = || {
-        for segment in std::fs::read_dir(home.path().join("embedded/segments")).expect("listed").flatten() {
-            let mut bytes = std::fs::read(segment.path()).expect("read");
-            let Some(at) = bytes.windows(32).position(|it| it == &content[1_000..1_032]) else { continue };
-            bytes[at] ^= 1;
-            std::fs::write(segment.path(), bytes).expect("written");
-        }
-    };
-    rot();
+    rot(home.path(), &content);
     assert_eq!(imported(home.path(), &["--car", &file]).concat(), root);
     let peer = Peer::start(home.path());
     assert!(get(&peer, &format!("/ipfs/{root}")) == content, "the content differs");
 
-    rot();
+    rot(home.path(), &content);
 
     let verified = peer.ctl(&["verify", "--all"]);
     assert!(verified.code == 3 && format!("{verified:?}").contains(&root), "{verified:?}");
     crate::crdt_cluster::until(&peer, &["health"], |health| health.contains(&format!("imported root {root} lacks")));
+}
+
+#[test]
+fn proc_an_import_is_read_before_its_pin_counts() {
+    let home = tempfile::tempdir().expect("home");
+    init(home.path());
+    let content = tree::bytes(1, 600_000);
+    let root = imported(home.path(), &["--car", &written(home.path(), "made.car", &car_of(&content).1)]).remove(0);
+    let peer = Peer::start(home.path());
+    rot(home.path(), &content);
+
+    let run = peer.ctl(&["pin", "add", "--wait", "--wait-timeout", "3s", &root]);
+
+    assert!(run.code != 0 && !run.stdout.contains(": PINNED"), "{run:?}");
+}
+
+/// Flips a bit in the stored blocks of this content.
+fn rot(home: &Path, content: &[u8]) {
+    for segment in std::fs::read_dir(home.join("embedded/segments")).expect("listed").flatten() {
+        let mut bytes = std::fs::read(segment.path()).expect("read");
+        let Some(at) = bytes.windows(32).position(|it| it == &content[1_000..1_032]) else { continue };
+        bytes[at] ^= 1;
+        std::fs::write(segment.path(), bytes).expect("written");
+    }
 }
 
 #[test]
