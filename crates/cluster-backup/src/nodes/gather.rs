@@ -74,7 +74,7 @@ pub(crate) async fn gather(
             }
             Err(error) if error.is_unknown_call() => {
                 job.note(format!(
-                    "the peer {peer} gives no keys and no mutable file system: it is a Go peer or an earlier build"
+                    "the peer {peer} gives no keys and no mutable file system: it is a Go peer or an earlier build, or does not trust this one"
                 ))
                 .await;
             }

@@ -58,7 +58,7 @@ pub(crate) async fn run(
         history.set_restore(Some((job.started_at, &backup.id))).await?;
     }
     // A restore must also do its work while members are lost.
-    let caught_up = rpc.call::<Cluster::CatchUpWithRemovals>(Target::Local, ()).await;
+    let caught_up = rpc.call::<Cluster::CatchUpWithAll>(Target::Local, ()).await;
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
     let Met { has_met_existing, has_skipped } = restore_pins(job, (rpc, adder), backup, files, order).await?;
@@ -148,7 +148,8 @@ async fn restore_pins(
         versions,
         is_dry_run: order.is_dry_run,
         skips_expired: !is_named(order),
-        has_met_existing: Default::default(),
+        has_met_existing: Cell::default(),
+        go_peers: pins::go_peers(rpc).await,
     };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;

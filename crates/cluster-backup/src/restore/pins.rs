@@ -8,12 +8,12 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::versions::{self, Versions, lacks_both};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
-use cluster_component::rpc::{Accounts, Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Accounts, Cluster, Consensus, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::integrity::CheckResult;
-use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
+use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
 use futures::future::try_join;
 use futures::{StreamExt, TryFutureExt, stream};
 use tokio::sync::mpsc;
@@ -30,6 +30,20 @@ pub(super) struct Restorer<'a> {
     pub(super) skips_expired: bool,
     /// Whether it has relied on a request of the cluster.
     pub(super) has_met_existing: std::cell::Cell<bool>,
+    /// They can neither check a copy, nor say which changes they have.
+    pub(super) go_peers: Vec<PeerId>,
+}
+
+/// The members that run the reference.
+pub(super) async fn go_peers(rpc: &Rpc) -> Vec<PeerId> {
+    let history = rpc.call::<Cluster::StateInfo>(Target::Local, ()).await.ok().and_then(|state| state.history);
+    let members = rpc.call::<Consensus::TrustedPeers>(Target::Local, ()).await.unwrap_or_default();
+    history
+        .into_iter()
+        .flat_map(|it| it.waits_for)
+        .map(|wait| wait.peer)
+        .filter(|peer| members.contains(peer))
+        .collect()
 }
 
 /// What a backup says about the content of a pin.
@@ -230,6 +244,7 @@ impl Restorer<'_> {
         let claim = self.claims.claim(self.catalog, pin).await?;
         let placed = preferring_former_holders(pin.clone());
         let holders = if holders.is_empty() { self.allocate(&placed, claim.bytes).await? } else { holders };
+        let is_unchecked = !holders.is_empty() && holders.iter().all(|peer| self.go_peers.contains(peer));
         let mut ingest = self.adder.ingest(placed, holders).await?;
         let mut reader = Reader::new(self.job, self.catalog, pin).with_claim(&claim);
         if self.is_dry_run {
@@ -251,7 +266,9 @@ impl Restorer<'_> {
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
         }
-        let mut loss = None;
+        // Their daemons keep a rotten block in the place of a good one.
+        let unchecked = "it is pinned, but only Go peers hold it, which cannot check a copy (read it back, or allocate it to another peer too)";
+        let mut loss = (is_unchecked && lack.is_none()).then(|| failure(unchecked.into()));
         for (old, lack) in replaced {
             match lack {
                 None => ingest.keep_replaced(&old).await?,
@@ -303,6 +320,14 @@ impl Restorer<'_> {
     async fn existing(&self, saved: &Pin) -> Result<Requests> {
         let requests = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
         self.has_met_existing.update(|has_met| has_met || requests.cid().is_some());
+        for peer in self.go_peers.iter().filter(|_| requests.cid().is_some()) {
+            let there = self.rpc.call::<PinTracker::Status>(Target::Peer(*peer), saved.cid).await;
+            if there.is_ok_and(|info| info.status.status == TrackerStatus::UNPINNED) {
+                return Err(failure(format!(
+                    "the Go peer {peer} lacks its pin, and can have removed it (repeat the restore when all have the same pinset)"
+                )));
+            }
+        }
         let differs = |pin: &Pin| match pin.kind {
             // A client's pin stays next to the request of a root.
             PinType::Data if saved.kind.is_part() => false,
@@ -332,14 +357,14 @@ impl Restorer<'_> {
         Ok((holders, false))
     }
 
-    /// Has a peer read and hash its copy. One of the reference cannot, and is taken at its word.
+    /// Has a peer read and hash its copy. One of the reference cannot.
     async fn reads_whole(&self, peer: PeerId, cid: Cid) -> bool {
         let mut pages = self.rpc.stream::<PinTracker::Verify>(Target::Peer(peer), vec![cid]);
         while let Some(page) = pages.next().await {
             match page.map(|reports| reports.into_iter().find(|report| report.result != CheckResult::Progress)) {
                 Ok(Some(report)) => return report.result == CheckResult::Whole,
                 Ok(None) => {}
-                Err(error) => return error.is_unknown_call(),
+                Err(_) => break,
             }
         }
         false

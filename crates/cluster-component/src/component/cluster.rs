@@ -227,14 +227,6 @@ pub trait Reports: Send + Sync + 'static {
         self.catch_up().await
     }
 
-    /// The same, and no peer of the reference can have removed a pin that this one still has.
-    ///
-    /// # Errors
-    /// Also until such a peer has had the time to announce that.
-    async fn catch_up_with_removals(&self) -> Result<(), ClusterError> {
-        self.catch_up_with_all().await
-    }
-
     /// By how many seconds the clock of this peer is ahead of those of most members that are present. By default 0.
     ///
     /// # Errors

@@ -254,8 +254,6 @@ rpc_table! {
         Closed unary CatchUp (()) -> () = for _pins |c, ()| c.reports.catch_up();
         /// The same, and fails unless this peer has all that any member has acknowledged.
         Closed unary CatchUpWithAll (()) -> () = |c, ()| c.reports.catch_up_with_all();
-        /// The same, and no peer of the reference can have removed a pin unnoticed.
-        Closed unary CatchUpWithRemovals (()) -> () = |c, ()| c.reports.catch_up_with_removals();
         /// By how many seconds the clock of this peer is ahead of those of most members.
         Closed unary ClockAhead (()) -> u64 = |c, ()| c.reports.clock_ahead_secs();
         /// Gets the changes of the asking member, and returns whether this peer has them. The reference does not have it.

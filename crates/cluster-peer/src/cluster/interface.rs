@@ -394,11 +394,6 @@ impl Reports for MainCluster {
         if GcRoots::update_settings(self).await { Ok(()) } else { Err(ClusterError::NotReady(super::missed::NOT_ALL)) }
     }
 
-    async fn catch_up_with_removals(&self) -> Result<(), ClusterError> {
-        self.catch_up_with_all().await?;
-        if self.have_all_announced().await { Ok(()) } else { Err(ClusterError::NotReady(super::missed::UNANNOUNCED)) }
-    }
-
     async fn clock_ahead_secs(&self) -> Result<u64, ClusterError> {
         Ok(self.clock_ahead(&self.roster.voters().await?).as_secs())
     }

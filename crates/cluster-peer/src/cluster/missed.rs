@@ -15,7 +15,6 @@ const TOO_FEW: &str = "too few members say what they have, so this peer can lack
                        are down, or remove them with `ipfs-cluster-ctl peers rm`";
 pub(super) const NOT_ALL: &str = "not all members say what they have, so this peer can lack changes: retry, start those that are down, \
                                   or remove them with `ipfs-cluster-ctl peers rm`";
-pub(super) const UNANNOUNCED: &str = "a Go peer or an earlier build has not been connected for long enough to announce its removals: retry in three minutes";
 const BEHIND: &str = "this peer has not received all pins of the Go peers yet: retry in a minute";
 
 impl MainCluster {
@@ -33,12 +32,15 @@ impl MainCluster {
         if is_enough(&answers) { Ok(()) } else { Err(ClusterError::NotReady(TOO_FEW)) }
     }
 
-    /// The reference shows a follower no pins.
     async fn sampled(&self, peer: PeerId, answer: CatchUp) -> Result<CatchUp, ClusterError> {
-        if answer != CatchUp::Unsupported || self.config.follower_mode {
+        if answer != CatchUp::Unsupported {
             return Ok(answer);
         }
         let has_announced = self.roster.is_up_for(&peer, ANNOUNCED_WITHIN);
+        // The reference shows a follower no pins.
+        if self.config.follower_mode {
+            return Ok(if has_announced { answer } else { CatchUp::Unanswered });
+        }
         by_sample(self.witness_by_sample(peer).await, self.state.is_empty()?, has_announced)
     }
 
