@@ -78,7 +78,7 @@ impl Caller {
         if let Some(report) = reply.report.take().filter(|_| reply.cluster_name.as_ref() == Some(&self.cluster_name)) {
             orders.send(Order::event(Event::Report(peer, *report))).await;
         }
-        if is_follower && !self.trust.read().takes_from_followers {
+        if is_follower && !self.trust.read().takes_from_followers() {
             return Err(RpcError::new(RpcErrorKind::Unauthorized, "it is a follower, and can trust a removed peer"));
         }
         Ok(reply)

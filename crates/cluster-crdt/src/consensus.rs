@@ -132,7 +132,7 @@ impl CrdtConsensus {
             Arc::new(RwLock::new(Trusted {
                 own: trust,
                 recorded: RecordedTrust::default(),
-                takes_from_followers: parts.is_follower,
+                has_records: parts.is_follower,
             })),
             watch::Sender::default(),
         );
@@ -298,7 +298,7 @@ impl CrdtConsensus {
                 while let Some(message) = messages.next().await {
                     match read(message.from, &message.data) {
                         _ if message.from == me => {}
-                        Some(Event::Announced(_, it)) if it.is_follower && !trust.read().takes_from_followers => {}
+                        Some(Event::Announced(_, it)) if it.is_follower && !trust.read().takes_from_followers() => {}
                         // If the queue is full, this is dropped: it is announced again later.
                         Some(event) => drop(inbound.try_send(Order::event(event))),
                         None if complaint.may_log() => {
@@ -517,8 +517,8 @@ impl Consensus for CrdtConsensus {
         self.trust.write().recorded = trust;
     }
 
-    fn take_from_followers(&self, takes: bool) {
-        self.trust.write().takes_from_followers = takes || self.parts.is_follower;
+    fn set_has_records(&self, has_records: bool) {
+        self.trust.write().has_records = has_records || self.parts.is_follower;
     }
 
     fn distrust(&self, peer: &PeerId) {

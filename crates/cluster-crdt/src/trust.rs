@@ -8,13 +8,19 @@ use std::collections::BTreeSet;
 pub(crate) struct Trusted {
     pub(crate) own: Trust,
     pub(crate) recorded: RecordedTrust,
-    /// A follower gets no records, so it keeps taking the changes of a peer whose trust has ended, and would pass them on.
-    pub(crate) takes_from_followers: bool,
+    /// Whether `recorded` is all that this peer can know, and not only empty because the records have yet to arrive.
+    pub(crate) has_records: bool,
 }
 
 impl Trusted {
     pub(crate) fn includes(&self, peer: &PeerId) -> bool {
         (self.own.includes(peer) || self.recorded.given.contains(peer)) && !self.recorded.ended.contains(peer)
+    }
+
+    /// A follower gets no records, so it keeps taking the changes of a peer whose trust has ended, and would pass them on. Only
+    /// trust by invitation can end.
+    pub(crate) fn takes_from_followers(&self) -> bool {
+        self.has_records && self.recorded.given.is_empty()
     }
 
     /// `None`: all that were not removed.

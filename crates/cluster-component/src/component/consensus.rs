@@ -195,8 +195,8 @@ pub trait Consensus: Component {
     /// Takes the trust that the records of the cluster have. By default it does nothing: all members are trusted.
     fn set_recorded_trust(&self, _trust: cluster_types::admission::RecordedTrust) {}
 
-    /// Whether this member takes the pinset from followers that it trusts. At a start it does not. By default this does nothing.
-    fn take_from_followers(&self, _takes: bool) {}
+    /// Whether that trust is all that this peer can know. Until then it takes no changes from followers. By default this does nothing.
+    fn set_has_records(&self, _has_records: bool) {}
 
     /// Stops trusting a peer, until this peer stops. It has no effect if all peers are trusted.
     fn distrust(&self, _peer: &PeerId) {}

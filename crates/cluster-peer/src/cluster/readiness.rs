@@ -2,7 +2,7 @@
 //! has heard nothing, which does not mean that there is nothing to hear. So it asks the peers that it knows.
 
 use super::{MainCluster, Parts};
-use crate::first_pinset;
+use crate::{first_pinset, former};
 use cluster_component::backoff::Backoff;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
@@ -201,8 +201,8 @@ impl MainCluster {
                     self.arrival.send_replace(Arrival::Awaited);
                     sleep(clock, LOOK_EVERY).await;
                 }
-                self.parts.consensus.take_from_followers(false);
                 let _its_worker_reports_it = self.load_settings();
+                self.parts.consensus.set_has_records(true);
                 let was_awaited = self.awaited.lock().take().is_some();
                 let _next_start_asks_again = was_awaited.then(|| self.store_awaited());
             }
@@ -238,21 +238,30 @@ impl MainCluster {
         Some(Arrival::of(&witnesses, has_pins, is_early))
     }
 
-    /// Followers have no changes of their own, and can have those of a removed peer. So a member turns to them only if it has
-    /// begun without pins, and knows nobody else.
+    /// Followers can have the changes of a peer whose invitation has ended. A member that has begun without pins does not know of
+    /// invitations, so it turns to followers only if it has lost a pinset, and knows no other member.
     async fn sources_of_pinset(&self) -> Vec<PeerId> {
         let consensus = &self.parts.consensus;
+        let all = self.known_members();
         let is_follower = |peer: &PeerId| !self.config.follower_mode && self.roster.is_follower(peer);
-        let (followers, members): (Vec<_>, Vec<_>) = self.known_members().into_iter().partition(is_follower);
-        let is_alone = members.is_empty() && self.roster.met().is_empty();
-        let is_last_resort = is_alone && !followers.is_empty() && self.awaited.lock().is_some();
-        consensus.take_from_followers(is_last_resort);
-        if !is_last_resort {
-            return members;
+        let (followers, members): (Vec<_>, Vec<_>) = all.iter().copied().partition(is_follower);
+        if self.awaited.lock().is_none() {
+            consensus.set_has_records(self.load_settings().is_ok());
+            return if self.recorded_trust().is_ok_and(|trust| trust.given.is_empty()) { all } else { members };
         }
-        // Their last announcements were ignored.
-        let _their_answers_show_it = join_all(followers.iter().map(|peer| consensus.catch_up_with(*peer))).await;
-        followers
+        let is_alone = !followers.is_empty() && members.is_empty() && self.roster.met().is_empty();
+        let has_lost_pinset = async || {
+            blocking(|| former::since(&*self.parts.store)).is_ok_and(|since| since.is_some())
+                || self.parts.connector.check_has_pins().await.is_err()
+        };
+        let is_last_resort = is_alone && has_lost_pinset().await;
+        consensus.set_has_records(is_last_resort);
+        if is_last_resort {
+            // Their last announcements were ignored.
+            let _their_answers_show_it = join_all(followers.iter().map(|peer| consensus.catch_up_with(*peer))).await;
+        }
+        // A new peer that reaches only followers with pins waits for a member.
+        if is_alone { followers } else { members }
     }
 
     async fn connect_contacts(&self) {
@@ -261,7 +270,7 @@ impl MainCluster {
         join_all(contacts.iter().take(ASKED_MAX).map(connect)).await;
     }
 
-    /// Some of the trusted and the awaited peers, those with a connection first.
+    /// Some of the trusted and the awaited peers, those with a connection first, and followers last.
     pub(super) fn known_members(&self) -> Vec<PeerId> {
         let Parts { network, consensus, rpc, .. } = &self.parts;
         let mut seen = BTreeSet::from([rpc.me()]);
@@ -272,7 +281,10 @@ impl MainCluster {
             .chain(self.named_contacts())
             .filter(|peer| consensus.trusts(peer));
         let all = trusted.chain(self.awaited.lock().clone().into_iter().flatten());
-        all.filter(|peer| !consensus.has_left(peer) && seen.insert(*peer)).take(ASKED_MAX).collect()
+        let mut all = Vec::from_iter(all.filter(|peer| !consensus.has_left(peer) && seen.insert(*peer)));
+        all.sort_by_cached_key(|peer| self.roster.is_follower(peer));
+        all.truncate(ASKED_MAX);
+        all
     }
 
     pub(super) async fn running_members(&self) -> Vec<PeerId> {

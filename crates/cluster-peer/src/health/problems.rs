@@ -100,8 +100,8 @@ impl Health {
                  it with `up --join ADDRESS`"
             }
             Leadership::EveryPeer => {
-                "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored or one was removed, and check its \
-                 consensus.crdt.trusted_peers"
+                "check its consensus.crdt.trusted_peers. If the trusted peers were restored or one was removed, it can have the only \
+                 record of some pins: pin what you need of its list, and then run `ipfs-cluster-service state cleanup` there"
             }
             _ => {
                 "the members can have imported different files: see \"Members have different pinsets\" in \
