@@ -1,5 +1,6 @@
 // The REST API, the login, and the change feed. Paths are relative, so the page works below a prefix of a reverse proxy.
-import { count, sleep } from "./dom.js";
+import { inform } from "./dialogs.js";
+import { count, h, sleep } from "./dom.js";
 
 export const ROLES = ["read", "pin", "admin"];
 const SILENCE_MAX = 50_000; // Three heartbeats.
@@ -29,6 +30,8 @@ export function url(path, query = {}) {
 /** @param {string} method @param {string} path @param {Call} call */
 export async function request(method, path, { query, headers, ...options } = {}) {
   const response = await fetch(url(path, query), { method, headers: { ...authHeaders(), ...headers }, ...options });
+  const warning = method === "GET" ? undefined : /^299 - "(members that lack[^"]*)"/.exec(response.headers.get("Warning") ?? "")?.[1];
+  if (warning) await inform("Not all members have this change", h("p", `Warning: ${warning}.`));
   if (response.ok) return response;
   if (response.status === 401 && cluster.session.role && !headers?.Authorization) emit("logout");
   const body = await response.json().catch(() => ({ message: `The server answered with status ${response.status}.` }));

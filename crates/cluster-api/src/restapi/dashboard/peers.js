@@ -59,6 +59,8 @@ async function drain(peer) {
   if (await confirmed(`Drain ${peerName(peer)}?`, text, "Drain")) await change("POST", `peers/${peer.peer}/drain`);
 }
 
+const OWN_TRUST = " Followers and Go peers accept its changes for as long as their own trusted_peers allow that.";
+
 /** @param {Peer} peer */
 async function remove(peer) {
   const { answers, only_copies, waiting } = await get(`peers/${peer.peer}/drain`);
@@ -69,5 +71,5 @@ async function remove(peer) {
   const { rows } = await list("peers").catch(() => ({ rows: [] }));
   const isSilent = (/** @type {Member} */ other) => other.peer !== peer.peer && !rows.some((/** @type {PeerInfo} */ info) => info.id === other.peer && !info.error);
   const silent = (cluster.health?.peers ?? []).filter(isSilent).map((other) => ` ${peerName(other)} does not answer: with crdt, it accepts the changes of the removed peer until it reaches another member.`);
-  if (await confirmed(`Remove ${peerName(peer)}?`, text + silent.join(""), "Remove")) await change("DELETE", `peers/${peer.peer}`);
+  if (await confirmed(`Remove ${peerName(peer)}?`, text + silent.join("") + OWN_TRUST, "Remove")) await change("DELETE", `peers/${peer.peer}`);
 }
