@@ -5,7 +5,7 @@ use crate::placement::Choice;
 use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::ports::sleep;
 use cluster_core::allocate::facts::Reach;
-use cluster_types::{PeerId, Pin};
+use cluster_types::{PeerId, Pin, PinType};
 use std::time::Duration;
 
 /// For this time after a start, and after a peer has arrived, metrics can be on their way: a client that is refused
@@ -77,6 +77,11 @@ impl MainCluster {
         let since = self.parts.clock.now().mono;
         loop {
             let choice = self.choice().await?;
+            if existing.is_none()
+                && let Some(peers) = self.allocate_again(&choice, pin).await
+            {
+                return Ok(peers);
+            }
             let stored = existing.as_ref().map(|pin| pin.allocations.as_slice()).unwrap_or_default();
             let chosen = self.planner.allocate(&choice, pin, stored);
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
@@ -89,6 +94,21 @@ impl MainCluster {
             }
             return chosen;
         }
+    }
+
+    /// For content that was pinned before, and has a size: peers with room for it, or else its former holders, which can still have
+    /// its blocks.
+    async fn allocate_again(&self, choice: &Choice, pin: &Pin) -> Option<Vec<PeerId>> {
+        let is_named = pin.options.user_allocations.as_ref().is_some_and(|named| !named.is_empty());
+        let bytes =
+            self.planner.size_of(pin).ok().filter(|bytes| *bytes > 0 && !is_named && pin.kind == PinType::Data)?;
+        if let Ok(peers) = self.planner.allocate_bytes(choice, pin, &[], bytes) {
+            return Some(peers);
+        }
+        let removed = self.feed.removals_of(&[pin.cid]).await.ok()?;
+        let mut preferring = pin.clone();
+        preferring.options.user_allocations = Some(removed.into_iter().flat_map(|it| it.pin.allocations).collect());
+        self.planner.allocate(choice, &preferring, &[]).ok()
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.

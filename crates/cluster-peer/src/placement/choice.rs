@@ -118,7 +118,7 @@ impl Planner {
     }
 
     /// The size that the cluster has recorded, or else the one with which a shard was uploaded, or 0.
-    pub(super) fn size_of(&self, pin: &Pin) -> Result<u64, StateError> {
+    pub(crate) fn size_of(&self, pin: &Pin) -> Result<u64, StateError> {
         let uploaded = if pin.kind == PinType::Shard { pin.options.shard_size } else { 0 };
         Ok(blocking(|| known::size(&*self.state, pin))?.unwrap_or(uploaded))
     }
