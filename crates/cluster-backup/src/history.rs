@@ -437,25 +437,29 @@ impl<M: Memory> History<M> {
         ))
     }
 
-    /// Call this before backups are removed.
-    pub(crate) async fn forget(&self, ids: impl Iterator<Item = &str>, survey: &Survey) -> Result<()> {
-        let ids = Vec::from_iter(ids);
+    /// Call this before a backup is removed. Returns the records as they were.
+    pub(crate) async fn forget(&self, id: &str, survey: &Survey) -> Result<RecordEdits> {
         let remembered = self.read().await?;
-        let without_these = |mut all: Vec<String>| {
-            all.retain(|id| !ids.contains(&id.as_str()));
+        let without_it = |mut all: Vec<String>| {
+            all.retain(|other| other != id);
             all
         };
-        let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_these(it.damaged), ..it });
-        let vanished = Some(without_these(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
+        let checked = remembered.checked(&self.place).map(|it| Checked { damaged: without_it(it.damaged), ..it });
+        let vanished = Some(without_it(remembered.vanished(&self.place))).filter(|all| !all.is_empty());
         let mut places = Vec::from_iter(survey.places.iter().filter(|place| self.is_own(place)).cloned());
         // A place whose backup is running here is this location, and has carried the records over.
         let running =
             survey.backups.iter().filter(|it| it.manifest.is_none() && it.sequence() > survey.latest.sequence);
         places.extend(running.flat_map(|backup| remembered.places_of(&backup.id)));
-        let keys = ids.iter().flat_map(|id| places.iter().map(move |place| made_key(id, place)));
-        let mut edits = Vec::from_iter(keys.map(|key| (key, None)));
+        let mut edits = Vec::from_iter(places.iter().map(|place| (made_key(id, place), None)));
         edits.extend([edit(key_at(&self.place, "checked"), checked), edit(key_at(&self.place, "vanished"), vanished)]);
-        self.change(edits).await
+        let before = Vec::from_iter(edits.iter().map(|(key, _)| (key.clone(), remembered.0.get(key).cloned())));
+        self.change(edits).await.map(|()| before)
+    }
+
+    /// Undoes [`forget`](Self::forget), for a backup that could not be removed.
+    pub(crate) async fn remember_again(&self, records: RecordEdits) -> Result<()> {
+        self.change(records).await
     }
 
     pub(crate) async fn set_checked(&self, checked: &Checked, survey: &Survey) -> Result<()> {

@@ -70,13 +70,16 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
         None => retained.contains(backup.id.as_str()) || can_be_running(job, backup, all, &catalog),
     });
     let needed = mark(job, &catalog, &kept).await?;
-    if !order.is_dry_run {
-        // First, so that no other job finds them vanished.
-        history.forget(expired.iter().map(|backup| backup.id.as_str()), &survey).await?;
-    }
     for backup in expired {
         if !order.is_dry_run {
-            manifest::remove(&job.bucket, backup).await?;
+            // First, so that no other job finds it vanished.
+            let records = history.forget(&backup.id, &survey).await?;
+            if let Err(error) = manifest::remove(&job.bucket, backup).await {
+                if let Ok(Some(_)) = job.bucket.get(&manifest::path(&backup.id, manifest::MANIFEST)).await {
+                    history.remember_again(records).await?;
+                }
+                return Err(error);
+            }
         }
         job.report(BackupReport::Backup(backup.summary())).await;
     }

@@ -44,7 +44,7 @@ pub(crate) async fn run(
         is_dry_run,
         skips_expired: true,
         has_met_existing: Cell::default(),
-        go_peers: super::pins::go_peers(rpc).await,
+        go_peers: super::go_peers::GoPeers::of(rpc).await,
     };
     let restorable = RefCell::new(Restorable::default());
     let has_met_awaited = Cell::new(false);

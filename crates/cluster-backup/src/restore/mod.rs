@@ -6,6 +6,7 @@
 //! brings only content, and `node` only the keys and files of one peer.
 
 mod claims;
+mod go_peers;
 pub(crate) mod lost;
 pub(crate) mod node;
 mod pins;
@@ -149,7 +150,7 @@ async fn restore_pins(
         is_dry_run: order.is_dry_run,
         skips_expired: !is_named(order),
         has_met_existing: Cell::default(),
-        go_peers: pins::go_peers(rpc).await,
+        go_peers: go_peers::GoPeers::of(rpc).await,
     };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;

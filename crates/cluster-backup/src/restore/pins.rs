@@ -2,18 +2,19 @@
 //! it as it does for an add.
 
 use super::claims::Claims;
+use super::go_peers::{GoPeers, UNCHECKED};
 use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::versions::{self, Versions, lacks_both};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
-use cluster_component::rpc::{Accounts, Cluster, Consensus, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Accounts, Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::integrity::CheckResult;
-use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
+use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::future::try_join;
 use futures::{StreamExt, TryFutureExt, stream};
 use tokio::sync::mpsc;
@@ -30,20 +31,7 @@ pub(super) struct Restorer<'a> {
     pub(super) skips_expired: bool,
     /// Whether it has relied on a request of the cluster.
     pub(super) has_met_existing: std::cell::Cell<bool>,
-    /// They can neither check a copy, nor say which changes they have.
-    pub(super) go_peers: Vec<PeerId>,
-}
-
-/// The members that run the reference.
-pub(super) async fn go_peers(rpc: &Rpc) -> Vec<PeerId> {
-    let history = rpc.call::<Cluster::StateInfo>(Target::Local, ()).await.ok().and_then(|state| state.history);
-    let members = rpc.call::<Consensus::TrustedPeers>(Target::Local, ()).await.unwrap_or_default();
-    history
-        .into_iter()
-        .flat_map(|it| it.waits_for)
-        .map(|wait| wait.peer)
-        .filter(|peer| members.contains(peer))
-        .collect()
+    pub(super) go_peers: GoPeers,
 }
 
 /// What a backup says about the content of a pin.
@@ -62,6 +50,8 @@ pub(super) enum Content {
 enum Outcome {
     Unchanged,
     Restored,
+    /// Only Go peers hold it. Their daemons keep a rotten block in the place of a good one.
+    Unchecked,
     /// It is pinned, so the peers still look for the content elsewhere.
     Lacking(String),
 }
@@ -77,7 +67,7 @@ impl Restorer<'_> {
             }
             Some(list) => {
                 self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
-                    Some(lost) if outcome == Outcome::Restored => Err(failure(lost)),
+                    Some(lost) if matches!(outcome, Outcome::Restored | Outcome::Unchecked) => Err(failure(lost)),
                     _ => Ok(outcome),
                 })
             }
@@ -115,6 +105,7 @@ impl Restorer<'_> {
                 self.job.count(|totals| totals.pins += 1);
                 self.job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
             }
+            Ok(Outcome::Unchecked) => self.job.pin_failed(&pin, UNCHECKED.into()).await,
             Ok(Outcome::Lacking(lack)) => self.job.pin_failed(&pin, format!("its content is incomplete: {lack}")).await,
             Err(Error::Cluster(_)) if self.skips_expired && pin.is_expired(self.job.clock.now().wall) => {
                 self.job.count(|totals| totals.pins_expired += 1);
@@ -244,7 +235,6 @@ impl Restorer<'_> {
         let claim = self.claims.claim(self.catalog, pin).await?;
         let placed = preferring_former_holders(pin.clone());
         let holders = if holders.is_empty() { self.allocate(&placed, claim.bytes).await? } else { holders };
-        let is_unchecked = !holders.is_empty() && holders.iter().all(|peer| self.go_peers.contains(peer));
         let mut ingest = self.adder.ingest(placed, holders).await?;
         let mut reader = Reader::new(self.job, self.catalog, pin).with_claim(&claim);
         if self.is_dry_run {
@@ -266,9 +256,7 @@ impl Restorer<'_> {
         if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
         }
-        // Their daemons keep a rotten block in the place of a good one.
-        let unchecked = "it is pinned, but only Go peers hold it, which cannot check a copy (read it back, or allocate it to another peer too)";
-        let mut loss = (is_unchecked && lack.is_none()).then(|| failure(unchecked.into()));
+        let mut loss = None;
         for (old, lack) in replaced {
             match lack {
                 None => ingest.keep_replaced(&old).await?,
@@ -279,7 +267,12 @@ impl Restorer<'_> {
                 Some(_) => {}
             }
         }
-        loss.map_or(Ok(lack.map_or(Outcome::Restored, Outcome::Lacking)), Err)
+        match (loss, lack) {
+            (Some(loss), _) => Err(loss),
+            (None, Some(lack)) => Ok(Outcome::Lacking(lack)),
+            (None, None) if self.go_peers.are_only_holders(self.rpc, pin.cid).await? => Ok(Outcome::Unchecked),
+            (None, None) => Ok(Outcome::Restored),
+        }
     }
 
     /// Without the record, the cluster would take the content for one that has never arrived, and its next backup for complete.
@@ -320,13 +313,12 @@ impl Restorer<'_> {
     async fn existing(&self, saved: &Pin) -> Result<Requests> {
         let requests = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
         self.has_met_existing.update(|has_met| has_met || requests.cid().is_some());
-        for peer in self.go_peers.iter().filter(|_| requests.cid().is_some()) {
-            let there = self.rpc.call::<PinTracker::Status>(Target::Peer(*peer), saved.cid).await;
-            if there.is_ok_and(|info| info.status.status == TrackerStatus::UNPINNED) {
-                return Err(failure(format!(
-                    "the Go peer {peer} lacks its pin, and can have removed it (repeat the restore when all have the same pinset)"
-                )));
-            }
+        if requests.cid().is_some()
+            && let Some(peer) = self.go_peers.without_pin(self.rpc, saved.cid).await
+        {
+            return Err(failure(format!(
+                "the Go peer {peer} does not show its pin, and can have removed it (repeat the restore when all have the same pinset)"
+            )));
         }
         let differs = |pin: &Pin| match pin.kind {
             // A client's pin stays next to the request of a root.

@@ -53,11 +53,7 @@ async fn the_packs_of_a_failed_backup_go_after_a_day_also_if_no_later_one_can_be
     let needed = world.names(pack::FOLDER).await;
     world.set(&[2, 3]);
     let failed = world.create(1).await.unwrap();
-    world
-        .history()
-        .forget([&*failed.id].into_iter(), &world.history().survey(&world.bucket(0)).await.unwrap())
-        .await
-        .unwrap();
+    world.history().forget(&failed.id, &world.history().survey(&world.bucket(0)).await.unwrap()).await.unwrap();
     for name in world.names(&format!("backups/{}", failed.id)).await.iter().filter(|name| name.ends_with(".json")) {
         world.bucket(0).delete(name).await.unwrap();
     }

@@ -36,11 +36,11 @@ impl MainCluster {
         if answer != CatchUp::Unsupported {
             return Ok(answer);
         }
-        let has_announced = self.roster.is_up_for(&peer, ANNOUNCED_WITHIN);
         // The reference shows a follower no pins.
         if self.config.follower_mode {
-            return Ok(if has_announced { answer } else { CatchUp::Unanswered });
+            return Ok(if self.roster.present().await?.contains(&peer) { answer } else { CatchUp::Unanswered });
         }
+        let has_announced = self.roster.is_up_for(&peer, ANNOUNCED_WITHIN);
         by_sample(self.witness_by_sample(peer).await, self.state.is_empty()?, has_announced)
     }
 
