@@ -355,9 +355,9 @@ impl IpfsConnector for Embedded {
             self.metrics.ipfs_pins.add(i64::from(is_new));
             self.delivered.release(&pin.cid);
         }
-        if pinned.is_ok() && is_imported {
-            let cid = pin.cid;
-            let _it_stays_imported = self.node.blocking(move |node| node.hand_over_imports([cid])).await;
+        if is_imported {
+            let (cid, is_pinned) = (pin.cid, pinned.is_ok());
+            let _it_stays_imported = self.node.blocking(move |node| node.note_pin_of_import(cid, is_pinned)).await;
         }
         let refused = refused.into_inner();
         match pinned {

@@ -169,7 +169,8 @@ impl Import {
         let covers = !self.is_recursive || request.max_depth < 0 && request.kind == PinType::Data;
         let made_at = request.timestamp.unix_secs();
         let counts = if *owner == Owner::SHARED {
-            has_caught_up || made_at > self.at
+            // Both can be from one second. If it is settled, the request has come later.
+            has_caught_up || made_at > self.at || self.is_settled && made_at == self.at
         } else {
             has_caught_up && !self.is_settled && made_at < self.at
         };
@@ -178,8 +179,20 @@ impl Import {
 }
 
 impl Node {
+    /// Call this after an attempt to pin an imported root. Its content was complete, so blocks that it lacks are lost.
+    pub(crate) fn note_pin_of_import(&self, cid: Cid, is_pinned: bool) -> Result<(), BlockError> {
+        if is_pinned {
+            return self.hand_over_imports([cid]);
+        }
+        let Some(import) = self.own.imports.roots.lock().get(&cid).copied() else { return Ok(()) };
+        if self.first_missing(cid, (!import.is_recursive).then_some(0), None)?.is_some() {
+            self.own.reports.add(cid);
+        }
+        Ok(())
+    }
+
     /// Ends those of these imports whose place a request has taken.
-    pub(crate) fn hand_over_imports(&self, cids: impl IntoIterator<Item = Cid>) -> Result<(), BlockError> {
+    fn hand_over_imports(&self, cids: impl IntoIterator<Item = Cid>) -> Result<(), BlockError> {
         let (Some(wanted), imports) = (&self.own.wanted, &self.own.imports) else { return Ok(()) };
         let has_caught_up = imports.has_caught_up.load(Ordering::SeqCst);
         let is_taken = |cid: &Cid| {

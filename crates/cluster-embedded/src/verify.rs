@@ -45,7 +45,7 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
-    fn add(&self, root: Cid) {
+    pub(crate) fn add(&self, root: Cid) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= REPORTS_MAX {
             *waiting = VecDeque::from([Damage::Unknown]);

@@ -180,7 +180,7 @@ impl MainCluster {
         Ok(unconfirmed)
     }
 
-    fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
+    pub(super) fn is_allocated_here(&self, cid: &Cid) -> Result<bool, ClusterError> {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me()) && pin.kind != PinType::Meta))
     }
 
@@ -258,7 +258,7 @@ impl MainCluster {
 
     /// Those of these uploads that have holders, which have not checked their copies. Somebody can have uploaded the content
     /// again because these are damaged.
-    async fn without_confirmation(&self, cids: &[Cid]) -> Result<BTreeSet<Cid>, ClusterError> {
+    pub(super) async fn without_confirmation(&self, cids: &[Cid]) -> Result<BTreeSet<Cid>, ClusterError> {
         let pins = blocking(|| cids.iter().map(|cid| self.state.get(cid)).collect::<Result<Vec<_>, _>>())?;
         let (sharded, whole): (Vec<Pin>, _) = pins.into_iter().flatten().partition(|pin| pin.kind == PinType::Meta);
         let take = |question, asked| self.census.take(question, asked);

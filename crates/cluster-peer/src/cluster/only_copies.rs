@@ -159,6 +159,15 @@ impl MainCluster {
         if waiting.is_empty() {
             self.find_orphans().await?.into_iter().for_each(|it| count_waiting(&mut waiting, REASON, it.needed_by));
             self.unconfirmed_uploads().await?.into_iter().for_each(|cid| count_waiting(&mut waiting, UPLOADED, cid));
+            // The daemon need not list them as pins.
+            let mut imported = Vec::from_iter(self.parts.connector.imported().into_iter().map(|root| root.cid));
+            blocking(|| imported.retain(|cid| self.is_allocated_here(cid) != Ok(true)));
+            for page in imported.chunks(cluster_component::PAGE_MAX) {
+                self.without_confirmation(page)
+                    .await?
+                    .into_iter()
+                    .for_each(|cid| count_waiting(&mut waiting, UPLOADED, cid));
+            }
         }
         if waiting.is_empty()
             && let Some(cid) = self.scattered_at(self.parts.rpc.me()).await?

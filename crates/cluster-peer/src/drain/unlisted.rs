@@ -4,7 +4,7 @@
 use super::Drainer;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Pin, PinType};
+use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Owner, Pin, PinType};
 use futures::TryStreamExt;
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ impl Drainer<'_> {
         let empty: Cid = EMPTY_DIRECTORY.parse().expect("it is a CID");
         let mut pages = Arc::clone(&self.parts.connector).pin_ls(&[IpfsPinStatus::Recursive, IpfsPinStatus::Direct]);
         let connector = &self.parts.connector;
-        // An import needs no pin at the daemon, and that of the pinset can be for its root alone.
+        // An import needs no pin at the daemon, and that of the pinset can be a tenant's, or for its root alone.
         let is_listed = |root: &IpfsPin| {
             let covers =
                 |pin: Pin| root.status == IpfsPinStatus::Direct || pin.max_depth != 0 || pin.kind == PinType::Meta;
-            state.get(&root.cid).is_ok_and(|pin| pin.is_some_and(covers))
+            state.requests(&root.cid).is_ok_and(|mut all| all.by_owner.remove(&Owner::SHARED).is_some_and(covers))
         };
         let mut count = blocking(|| connector.imported().iter().filter(|root| !is_listed(root)).count());
         while let Some(page) = pages.try_next().await? {
