@@ -10,6 +10,10 @@ use crate::proposer::Patience;
 use crate::runtime::{Instant, in_time, sleep};
 use crate::types::{Engine, Member};
 use crate::wire::{Answer, AskError, Courier, Hello, Message, ask};
+use cluster_component::component::StateRead;
+use cluster_component::tasks::blocking;
+use cluster_types::PeerId;
+use cluster_types::admission::RecordedTrust;
 use openraft::ChangeMembers;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,6 +48,8 @@ pub(crate) enum MemberError {
     Stuck(Member),
     #[error("cannot add {0}: its version cannot read format 2 of the raft log, which this cluster uses: upgrade it")]
     Outdated(Member),
+    #[error("{}", RecordedTrust::refusal(*.0))]
+    Expelled(PeerId),
     #[error("cannot remove {0}: it is the last member of the cluster")]
     Last(Member),
     #[error("cannot change the membership: {0}")]
@@ -72,6 +78,7 @@ pub(crate) struct Members {
     pub(crate) courier: Arc<dyn Courier>,
     pub(crate) patience: Patience,
     pub(crate) machine: Arc<Machine>,
+    pub(crate) state: Arc<dyn StateRead>,
     pub(crate) one_at_a_time: tokio::sync::Mutex<()>,
 }
 
@@ -86,6 +93,12 @@ impl Members {
 
     pub(crate) async fn add(&self, member: Member) -> Result<(), MemberError> {
         let _alone = self.one_at_a_time.lock().await;
+        if let Some(peer) = member.peer() {
+            let ended = blocking(|| self.state.record(&RecordedTrust::key_of_end(peer)));
+            if ended.map_err(|error| MemberError::Engine(error.to_string()))?.is_some() {
+                return Err(MemberError::Expelled(peer));
+            }
+        }
         let hello = self.hello(member).await;
         if self.voters().contains(&member) {
             // A member that does not answer is a member anyway.

@@ -78,10 +78,25 @@ impl RecordedTrust {
             .collect()
     }
 
-    /// The edit that ends that.
+    /// The key of the record that says that the trust of a peer has ended.
+    #[must_use]
+    pub fn key_of_end(peer: PeerId) -> String {
+        format!("{ENDED}{peer}")
+    }
+
+    /// The edit that writes it.
     #[must_use]
     pub fn end(peer: PeerId) -> Edit {
-        Edit::Record(format!("{ENDED}{peer}"), Some(vec![1]))
+        Edit::Record(Self::key_of_end(peer), Some(vec![1]))
+    }
+
+    /// Why such a peer cannot join, and what helps.
+    #[must_use]
+    pub fn refusal(peer: PeerId) -> String {
+        format!(
+            "{peer} was removed for good: to keep its content, remove its identity.json, run `ipfs-cluster-service init`, answer n, \
+             and invite it again"
+        )
     }
 }
 

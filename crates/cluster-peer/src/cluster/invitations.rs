@@ -86,10 +86,7 @@ impl MainCluster {
         if !self.recorded_trust()?.ended.contains(peer) {
             return Ok(());
         }
-        Err(ClusterError::Invalid(format!(
-            "{peer} was removed for good: to keep its content, remove its identity.json, run `ipfs-cluster-service init`, answer n, \
-             and invite it again"
-        )))
+        Err(ClusterError::Invalid(RecordedTrust::refusal(*peer)))
     }
 
     /// The peers that any member has begun to [expel](Self::expel).

@@ -94,6 +94,7 @@ impl RaftConsensus {
             courier,
             patience,
             machine: Arc::clone(&machine),
+            state: Arc::clone(&self.parts.state) as _,
             one_at_a_time: tokio::sync::Mutex::default(),
         };
         let members = Arc::new(members);
