@@ -44,7 +44,7 @@ pub(super) async fn set(
     let by = request.user.as_ref();
     let change: UserChange = read(request, body, BODY_MAX).await?;
     let (user, unreached) = match request.method {
-        Method::POST => (access.guard.add_user(by, name, &change).await?, Default::default()),
+        Method::POST => access.guard.add_user(by, name, &change).await?,
         _ => access.guard.change_user(by, name, &change).await?,
     };
     Ok(unreached.warn(changed(by, &user, change.password.is_some())))

@@ -22,11 +22,16 @@ impl Guard {
         Ok(all)
     }
 
-    /// Adds a user.
+    /// Adds a user. For the first one, it also returns the members that are still open.
     ///
     /// # Errors
     /// When the name is invalid or taken, or if nobody could manage the cluster afterwards.
-    pub async fn add_user(&self, by: Option<&User>, name: &str, change: &UserChange) -> Result<UserInfo, Refused> {
+    pub async fn add_user(
+        &self,
+        by: Option<&User>,
+        name: &str,
+        change: &UserChange,
+    ) -> Result<(UserInfo, Unreached), Refused> {
         check_name(name).map_err(invalid)?;
         let rights = Rights::of_role(Role::Pin).changed(change).map_err(invalid)?;
         let (hash, chosen) = self.hash(name, change.password.as_deref().unwrap_or("")).await?;
@@ -48,12 +53,12 @@ impl Guard {
             ));
         }
         let is_first = !self.users.exist();
-        self.users.edit(Account::add(name, rights, &hash, &random_hex(8)?)).await?;
+        let unreached = self.users.edit(Account::add(name, rights, &hash, &random_hex(8)?)).await?;
         if is_first {
             self.users.look_here().await?;
             tokio::time::sleep(NO_USERS_FOR).await;
         }
-        Ok(info(name, rights, chosen))
+        Ok((info(name, rights, chosen), if is_first { unreached } else { Unreached::default() }))
     }
 
     /// Changes a user. A new password revokes all tokens.

@@ -39,7 +39,7 @@ impl Unreached {
         const NAMED_MAX: usize = 16;
         let peers = Vec::from_iter(self.0.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
         let text = format!(
-            "299 - \"members that lack this change, and can accept the earlier login until they have it: {} ({peers})\"",
+            "299 - \"members that lack this change, and can admit clients as before until they have it: {} ({peers})\"",
             self.0.len()
         );
         if let Some(value) = http::HeaderValue::try_from(text).ok().filter(|_| !self.0.is_empty()) {

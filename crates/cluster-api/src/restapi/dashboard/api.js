@@ -10,6 +10,8 @@ export const cluster = Object.assign(new EventTarget(), {
   session: /** @type {Session} */ ({}),
   health: /** @type {Health | null} */ (null),
   usage: /** @type {Usage | null} */ (null),
+  /** The change that a warning is about can end the login of this page. */
+  warningRead: /** @type {Promise<unknown>} */ (Promise.resolve()),
 });
 /** @param {string} type @param {unknown} [detail] */
 export const emit = (type, detail) => cluster.dispatchEvent(new CustomEvent(type, { detail }));
@@ -31,7 +33,7 @@ export function url(path, query = {}) {
 export async function request(method, path, { query, headers, ...options } = {}) {
   const response = await fetch(url(path, query), { method, headers: { ...authHeaders(), ...headers }, ...options });
   const warning = method === "GET" ? undefined : /^299 - "(members that lack[^"]*)"/.exec(response.headers.get("Warning") ?? "")?.[1];
-  if (warning) await inform("Not all members have this change", h("p", `Warning: ${warning}.`));
+  if (warning) await (cluster.warningRead = inform("Not all members have this change", h("p", `Warning: ${warning}.`)));
   if (response.ok) return response;
   if (response.status === 401 && cluster.session.role && !headers?.Authorization) emit("logout");
   const body = await response.json().catch(() => ({ message: `The server answered with status ${response.status}.` }));

@@ -94,7 +94,8 @@ function askForLogin() {
   user.focus();
 }
 
-cluster.addEventListener("logout", () => {
+cluster.addEventListener("logout", async () => {
+  await cluster.warningRead;
   history.replaceState(null, "", "#");
   sessionStorage.removeItem("login");
   location.reload();
