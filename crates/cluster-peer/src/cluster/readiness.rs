@@ -246,8 +246,14 @@ impl MainCluster {
         let is_follower = |peer: &PeerId| !self.config.follower_mode && self.roster.is_follower(peer);
         let (followers, members): (Vec<_>, Vec<_>) = all.iter().copied().partition(is_follower);
         if self.awaited.lock().is_none() {
-            consensus.set_has_records(self.load_settings().is_ok());
-            return if self.recorded_trust().is_ok_and(|trust| trust.given.is_empty()) { all } else { members };
+            // Another member can know of an invitation that this one has missed.
+            let has_records = members.is_empty() && self.load_settings().is_ok();
+            consensus.set_has_records(has_records);
+            return if has_records && self.recorded_trust().is_ok_and(|it| it.given.is_empty()) {
+                all
+            } else {
+                members
+            };
         }
         let is_alone = !followers.is_empty() && members.is_empty() && self.roster.met().is_empty();
         let has_lost_pinset = async || {
