@@ -1,17 +1,15 @@
 //! What a restore must know of Go peers. They can neither check a copy, nor say which changes they have.
 
-use crate::error::Result;
 use cluster_component::rpc::{Cluster, Consensus, PinTracker, Rpc, Target};
 use cluster_types::{Cid, PeerId, TrackerStatus, WaitReason};
 
-pub(super) const UNCHECKED: &str = "it is pinned, but only Go peers hold it, which cannot check a copy (read it back, or allocate it to another peer too)";
+pub(super) const UNCHECKED: &str = "it is pinned, but only Go peers or earlier builds have taken it, which cannot check a copy (read it back, or allocate it to another peer too)";
 
 /// The statuses of a CID that a peer has removed from its pinset.
 const REMOVED: [TrackerStatus; 4] =
     [TrackerStatus::UNPINNED, TrackerStatus::UNPIN_QUEUED, TrackerStatus::UNPINNING, TrackerStatus::UNPIN_ERROR];
 
 pub(super) struct GoPeers {
-    all: Vec<PeerId>,
     /// Those that are present, and whose changes count. One that is away makes the whole restore fail at its end.
     trusted: Vec<PeerId>,
 }
@@ -23,7 +21,7 @@ impl GoPeers {
         let all = Vec::from_iter(waits.filter(|wait| wait.reason == WaitReason::EarlierVersion).map(|wait| wait.peer));
         let mut trusted = rpc.call::<Consensus::TrustedPeers>(Target::Local, ()).await.unwrap_or_default();
         trusted.retain(|peer| all.contains(peer));
-        Self { all, trusted }
+        Self { trusted }
     }
 
     /// One that does not show that it has this pin.
@@ -35,13 +33,5 @@ impl GoPeers {
             }
         }
         None
-    }
-
-    pub(super) async fn are_only_holders(&self, rpc: &Rpc, cid: Cid) -> Result<bool> {
-        if self.all.is_empty() {
-            return Ok(false);
-        }
-        let holders = rpc.call::<Cluster::Requests>(Target::Local, cid).await?.allocations;
-        Ok(!holders.is_empty() && holders.iter().all(|peer| self.all.contains(peer)))
     }
 }

@@ -270,7 +270,7 @@ impl Restorer<'_> {
         match (loss, lack) {
             (Some(loss), _) => Err(loss),
             (None, Some(lack)) => Ok(Outcome::Lacking(lack)),
-            (None, None) if self.go_peers.are_only_holders(self.rpc, pin.cid).await? => Ok(Outcome::Unchecked),
+            (None, None) if ingest.is_unchecked() => Ok(Outcome::Unchecked),
             (None, None) => Ok(Outcome::Restored),
         }
     }

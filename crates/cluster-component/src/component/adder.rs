@@ -85,6 +85,12 @@ pub trait Ingest: Send + Sync {
     async fn keep_replaced(&self, _version: &Pin) -> Result<(), ClusterError> {
         Ok(())
     }
+
+    /// Whether only peers that cannot check a copy have taken the pin. Their daemons keep a rotten block in the place of a good one.
+    /// By default that is not so.
+    fn is_unchecked(&self) -> bool {
+        false
+    }
 }
 
 /// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.

@@ -13,6 +13,7 @@ use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, Purpose};
 use futures::TryStreamExt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long a peer of the reference can take to receive a pin, and to begin with it.
@@ -41,6 +42,8 @@ pub(super) struct BlockIngest {
     allocations: Vec<PeerId>,
     /// The peers that have stored all blocks. It is empty until these were sent.
     stored: Vec<PeerId>,
+    /// Whether only peers that cannot check a copy have taken the pin.
+    is_unchecked: AtomicBool,
     /// Other peers protect the blocks that they receive by themselves.
     _lease: BlockLease,
 }
@@ -62,6 +65,7 @@ impl BlockIngest {
             clock,
             allocations,
             stored: Vec::new(),
+            is_unchecked: AtomicBool::new(false),
             _lease: connector.lease(),
         })
     }
@@ -106,7 +110,9 @@ impl BlockIngest {
 
     /// Calls [`protect`] for the peers that have stored the blocks.
     pub(super) async fn protect(&self, pin: &Pin, origin: Origin) -> Result<(), ClusterError> {
-        protect(&self.rpc, &*self.clock, pin, &self.stored, origin).await
+        let is_checked = protect(&self.rpc, &*self.clock, pin, &self.stored, origin).await?;
+        self.is_unchecked.fetch_or(!is_checked, Ordering::Relaxed);
+        Ok(())
     }
 }
 
@@ -153,6 +159,10 @@ impl Ingest for BlockIngest {
     async fn keep_replaced(&self, version: &Pin) -> Result<(), ClusterError> {
         self.protect(version, Origin::Backup).await
     }
+
+    fn is_unchecked(&self) -> bool {
+        self.is_unchecked.load(Ordering::Relaxed)
+    }
 }
 
 /// Returns the peers that will hold the blocks of a pin.
@@ -161,7 +171,7 @@ pub(super) async fn allocate(rpc: &Rpc, pin: Pin) -> Result<Vec<PeerId>, Cluster
 }
 
 /// Has one of the peers that have `stored` the blocks protect them. `pin` is as it is in the pinset. The other peers can
-/// fetch from that one.
+/// fetch from that one. Returns `false` if only peers of the reference or of an earlier version have taken the pin.
 ///
 /// # Errors
 /// If each of them has failed.
@@ -171,7 +181,7 @@ pub(super) async fn protect(
     pin: &Pin,
     stored: &[PeerId],
     origin: Origin,
-) -> Result<(), ClusterError> {
+) -> Result<bool, ClusterError> {
     // The pin can have other peers than its blocks, which are then the only copy. Their peer gives that up later.
     let mut peers = stored.to_vec();
     peers.sort_by_key(|peer| (pin.is_remote_to(peer), *peer != rpc.me()));
@@ -190,7 +200,7 @@ pub(super) async fn protect(
             match rpc.call::<IPFSConnector::KeepStored>(target, root).await {
                 Err(error) if error.is_unknown_call() => {}
                 Err(error) if has_root => failure = Some((peer, error)),
-                _ => return Ok(()),
+                _ => return Ok(true),
             }
             continue;
         }
@@ -204,7 +214,7 @@ pub(super) async fn protect(
         let (protected, _) =
             futures::join!(protecting, rpc.call::<Cluster::RecordComplete>(Target::Local, pin.clone()));
         match protected {
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(true),
             // Peers of the reference and of earlier versions do not have the call.
             Err(error) if error.is_unknown_call() => is_left_to_tracker = true,
             Err(error) => failure = Some((peer, error)),
@@ -213,11 +223,11 @@ pub(super) async fn protect(
     let advice = if origin == Origin::Backup { "restore it again" } else { "add it again" };
     let text = if is_left_to_tracker {
         if is_copy_reported(rpc, clock, pin.cid).await {
-            return Ok(());
+            return Ok(false);
         }
         format!("{} is in the pinset, but no member has pinned it: see `ipfs-cluster-ctl status` ({advice})", pin.cid)
     } else {
-        let Some((peer, error)) = failure else { return Ok(()) };
+        let Some((peer, error)) = failure else { return Ok(true) };
         format!("{} is in the pinset, but the IPFS daemon of {peer} has not pinned it: {error} ({advice})", pin.cid)
     };
     Err(ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text)))

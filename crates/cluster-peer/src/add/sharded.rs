@@ -154,7 +154,7 @@ impl Shards {
 
     async fn protect(&self, logged: &Pin, sent: &Pin) -> Result<(), ClusterError> {
         let stored = if sent.kind == PinType::Shard { sent.allocations.clone() } else { vec![self.rpc.me()] };
-        protect(&self.rpc, &*self.clock, logged, &stored, Origin::Files).await
+        protect(&self.rpc, &*self.clock, logged, &stored, Origin::Files).await.map(drop)
     }
 
     /// Pins the root of [`finish`](Self::finish).
