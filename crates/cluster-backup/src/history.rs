@@ -457,6 +457,17 @@ impl<M: Memory> History<M> {
         self.change(edits).await.map(|()| before)
     }
 
+    /// Records those of the backups that stay which an interrupted prune has forgotten, so that their loss is noticed again.
+    pub(crate) async fn adopt(&self, kept: &[&Stored], survey: &Survey) -> Result<()> {
+        let remembered = self.read().await?;
+        let is_forgotten = |backup: &&&Stored| remembered.keys_of(&backup.id).next().is_none();
+        let found = |backup: &&Stored| {
+            let made = Made::finished(&backup.summary(), backup.intact_manifest()?.sequence, survey.series);
+            Some(edit(self.key_of(&backup.id), Some(Made { is_found: true, ..made })))
+        };
+        self.change(kept.iter().rev().take(MADE_MAX).filter(is_forgotten).filter_map(found).collect()).await
+    }
+
     /// Undoes [`forget`](Self::forget), for a backup that could not be removed.
     pub(crate) async fn remember_again(&self, records: RecordEdits) -> Result<()> {
         self.change(records).await

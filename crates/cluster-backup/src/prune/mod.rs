@@ -70,6 +70,9 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
         None => retained.contains(backup.id.as_str()) || can_be_running(job, backup, all, &catalog),
     });
     let needed = mark(job, &catalog, &kept).await?;
+    if !order.is_dry_run {
+        history.adopt(&kept, &survey).await?;
+    }
     for backup in expired {
         if !order.is_dry_run {
             // First, so that no other job finds it vanished.
