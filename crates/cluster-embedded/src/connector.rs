@@ -536,6 +536,12 @@ impl IpfsConnector for Embedded {
         self.node.read_block(*cid).await
     }
 
+    async fn block_get_stored(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
+        let cid = *cid;
+        let stored = self.node.blocking(move |node| node.read_stored(&cid)).await?;
+        stored.ok_or_else(|| ConnectorError::NotFound(format!("the block {cid} is damaged, or was just collected")))
+    }
+
     async fn block_to_hand_over(&self, cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
         let cid = *cid;
         if self.node.own.denied.allows(&cid) {

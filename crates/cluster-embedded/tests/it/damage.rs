@@ -69,6 +69,19 @@ async fn reported(made: &Made, count: usize) -> BTreeSet<Cid> {
     roots
 }
 
+/// A restore reads what peers have, and has a good copy for what they lack.
+#[tokio::test]
+async fn a_read_of_a_stored_block_that_is_damaged_does_not_wait_for_a_fetch() {
+    let made = node();
+    let (_, blocks) = pinned(&made, &bytes(1, 20_000)).await;
+    flip(&made, &blocks[1]);
+
+    let read = tokio::time::timeout(Duration::from_secs(30), made.node.block_get_stored(&blocks[1].cid)).await;
+
+    assert!(matches!(&read, Ok(Err(ConnectorError::NotFound(text))) if text.contains("is damaged")), "{read:?}");
+    assert_eq!(made.node.block_get_stored(&blocks[0].cid).await, Ok(blocks[0].data.clone()));
+}
+
 /// Another node, once it exists.
 #[derive(Default)]
 struct Other(OnceLock<Arc<dyn LocalBlocks>>);
