@@ -98,6 +98,13 @@ impl Drainer<'_> {
                         unlisted = counted.and_then(Result::ok).or(unlisted);
                     }
                     progress.only_copies = unlisted.unwrap_or(0);
+                    if next == Next::Drained && !was_drained && progress.only_copies > 0 {
+                        let pins = progress.only_copies;
+                        tracing::warn!(
+                            pins,
+                            "the IPFS daemon has pins or imports that the pinset lacks: no drain copies them"
+                        );
+                    }
                     // A daemon that is down must not hold up the drain.
                     if is_ending && unlisted.is_none() {
                         progress.waiting.push(Waiting::without_pins(NOT_LISTED.to_owned()));

@@ -12,6 +12,9 @@ use futures::TryStreamExt;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+/// For a removal whose end the command has not seen.
+const UNREPORTED: &str = "pins and imports of its IPFS daemon that the pinset lacks do not move: keep its disk if it can have any (its log warns of them)";
+
 /// How many followers a removal names.
 const FOLLOWERS_NAMED_MAX: usize = 10;
 
@@ -219,6 +222,9 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
             terminal::harmless(&title)
         );
     }
+    if no_wait && !cannot_drain {
+        eprintln!("note: {UNREPORTED}");
+    }
     if no_wait || cannot_drain {
         warn_of_unreached(unreached_before, name);
         return Ok(());
@@ -235,7 +241,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
         (None, Ok(DrainProgress { answers: true, .. })) => {
             eprintln!("{name} has left the cluster without a report of its drain: keep its data until `health` is ok");
         }
-        _ => eprintln!("{name} is not a member any more"),
+        _ => eprintln!("{name} is not a member any more\nnote: {UNREPORTED}"),
     }
     warn_of_unreached(unreached(client, peer).await.or(unreached_before), name);
     Ok(())
