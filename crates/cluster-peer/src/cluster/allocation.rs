@@ -78,9 +78,9 @@ impl MainCluster {
         loop {
             let choice = self.choice().await?;
             if existing.is_none()
-                && let Some(peers) = self.allocate_again(&choice, pin).await
+                && let Some(chosen) = self.allocate_to_stored(&choice, pin).await
             {
-                return Ok(peers);
+                return chosen;
             }
             let stored = existing.as_ref().map(|pin| pin.allocations.as_slice()).unwrap_or_default();
             let chosen = self.planner.allocate(&choice, pin, stored);
@@ -96,19 +96,30 @@ impl MainCluster {
         }
     }
 
-    /// For content that was pinned before, and has a size: peers with room for it, or else its former holders, which can still have
-    /// its blocks.
-    async fn allocate_again(&self, choice: &Choice, pin: &Pin) -> Option<Vec<PeerId>> {
-        let is_named = pin.options.user_allocations.as_ref().is_some_and(|named| !named.is_empty());
-        let bytes =
-            self.planner.size_of(pin).ok().filter(|bytes| *bytes > 0 && !is_named && pin.kind == PinType::Data)?;
-        if let Ok(peers) = self.planner.allocate_bytes(choice, pin, &[], bytes) {
-            return Some(peers);
+    /// For content that peers can have without a pin: an import of this one, or what was pinned before and has a size. That goes to
+    /// peers with room for it, or else to its former holders.
+    async fn allocate_to_stored(&self, choice: &Choice, pin: &Pin) -> Option<Result<Vec<PeerId>, ClusterError>> {
+        if pin.kind != PinType::Data || pin.options.user_allocations.as_ref().is_some_and(|named| !named.is_empty()) {
+            return None;
         }
-        let removed = self.feed.removals_of(&[pin.cid]).await.ok()?;
-        let mut preferring = pin.clone();
-        preferring.options.user_allocations = Some(removed.into_iter().flat_map(|it| it.pin.allocations).collect());
-        self.planner.allocate(choice, &preferring, &[]).ok()
+        let preferring = |peers: Vec<PeerId>, bytes| {
+            let mut pin = pin.clone();
+            pin.options.user_allocations = Some(peers);
+            self.planner.allocate_bytes(choice, &pin, &[], bytes)
+        };
+        if self.parts.connector.is_imported(&pin.cid) {
+            return preferring(vec![self.parts.rpc.me()], 0).ok().map(Ok);
+        }
+        let bytes = self.planner.size_of(pin).ok().filter(|bytes| *bytes > 0)?;
+        if let Ok(peers) = preferring(Vec::new(), bytes) {
+            return Some(Ok(peers));
+        }
+        let former =
+            Vec::from_iter(self.feed.removals_of(&[pin.cid]).await.ok()?.into_iter().flat_map(|it| it.pin.allocations));
+        // Metrics can be on their way.
+        let is_early =
+            |chosen: &_| matches!(chosen, Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })));
+        (!former.is_empty()).then(|| preferring(former, bytes)).filter(|chosen| !is_early(chosen))
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.

@@ -13,8 +13,9 @@ use cluster_component::worker::{Step, Worker};
 use cluster_core::feed::trash;
 use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::copies::{self, CopyState, Counting};
-use cluster_types::{Cid, Edit, Pin, PinType};
+use cluster_types::{Cid, Edit, IpfsPinStatus, Pin, PinType};
 use futures::TryStreamExt;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,17 @@ impl CatchingUp {
         let cluster = &*self.cluster;
         let mut measuring = Duration::ZERO;
         let mut pages = Arc::clone(&cluster.state).list();
+        let imported =
+            BTreeMap::from_iter(cluster.parts.connector.imported().into_iter().map(|root| (root.cid, root.status)));
         while let Some(mut pins) = pages.try_next().await? {
+            // Only this peer knows that it has had all of them.
+            let is_imported = |pin: &&Pin| {
+                let covers = |status: &IpfsPinStatus| *status == IpfsPinStatus::Recursive || pin.max_depth == 0;
+                pin.kind == PinType::Data && imported.get(&pin.cid).is_some_and(covers)
+            };
+            let own = Vec::from_iter(pins.iter().filter(is_imported).cloned());
+            let unrecorded = cluster.records_of(&own)?.into_iter().zip(own).filter(|(record, _)| record.is_none());
+            cluster.record(unrecorded.map(|(_, pin)| (pin, Complete { bytes: None })).collect()).await?;
             let recorders = cluster.roster.quorum().await?.present;
             pins.retain(|pin| cluster.turn(pin, &recorders) <= self.passes);
             let unmeasured = self.ask_about(pins, since).await?;
