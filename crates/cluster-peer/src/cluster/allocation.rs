@@ -96,30 +96,38 @@ impl MainCluster {
         }
     }
 
-    /// For content that peers can have without a pin: an import of this one, or what was pinned before and has a size. That goes to
-    /// peers with room for it, or else to its former holders.
+    /// For content that peers can have without a pin: an import of this one, or what was pinned before. Unless peers are named, the
+    /// latter goes to peers with room for it, or else to its former holders. Those can take it although they are full.
     async fn allocate_to_stored(&self, choice: &Choice, pin: &Pin) -> Option<Result<Vec<PeerId>, ClusterError>> {
-        if pin.kind != PinType::Data || pin.options.user_allocations.as_ref().is_some_and(|named| !named.is_empty()) {
+        let named = pin.options.user_allocations.as_deref().unwrap_or_default();
+        let preferring = |peers: &[PeerId], having: &[PeerId], bytes| {
+            let mut pin = pin.clone();
+            pin.options.user_allocations = Some(peers.to_vec());
+            self.planner.allocate_bytes(&choice.with_full(having), &pin, &[], bytes)
+        };
+        if named.is_empty() && pin.kind != PinType::Data {
             return None;
         }
-        let preferring = |peers: Vec<PeerId>, bytes| {
-            let mut pin = pin.clone();
-            pin.options.user_allocations = Some(peers);
-            self.planner.allocate_bytes(choice, &pin, &[], bytes)
-        };
-        if self.parts.connector.is_imported(&pin.cid) {
-            return preferring(vec![self.parts.rpc.me()], 0).ok().map(Ok);
+        if named.is_empty() && self.parts.connector.is_imported(&pin.cid) {
+            let me = [self.parts.rpc.me()];
+            return preferring(&me, &me, 0).ok().map(Ok);
         }
-        let bytes = self.planner.size_of(pin).ok().filter(|bytes| *bytes > 0)?;
-        if let Ok(peers) = preferring(Vec::new(), bytes) {
+        let bytes = self.planner.size_of(pin).ok()?;
+        if bytes == 0 && named.iter().all(|peer| choice.lacking(peer).is_empty()) {
+            return None;
+        }
+        if named.is_empty()
+            && let Ok(peers) = preferring(&[], &[], bytes)
+        {
             return Some(Ok(peers));
         }
         let former =
             Vec::from_iter(self.feed.removals_of(&[pin.cid]).await.ok()?.into_iter().flat_map(|it| it.pin.allocations));
+        let preferred = if named.is_empty() { &former } else { named };
         // Metrics can be on their way.
         let is_early =
             |chosen: &_| matches!(chosen, Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })));
-        (!former.is_empty()).then(|| preferring(former, bytes)).filter(|chosen| !is_early(chosen))
+        (!former.is_empty()).then(|| preferring(preferred, &former, bytes)).filter(|chosen| !is_early(chosen))
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.

@@ -241,7 +241,8 @@ impl MainCluster {
             }
             remains = if answers.contains(&None) { Remains::Unknown } else { remains };
         }
-        pin.options.user_allocations = Some(former.into_iter().collect());
+        // A peer that is named needs no room.
+        pin.options.user_allocations = Some(former.into_iter().filter(|_| remains != Remains::Gone).collect());
         Ok((remains, BTreeSet::new()))
     }
 }

@@ -10,7 +10,7 @@ use cluster_core::allocate::facts::Facts;
 use cluster_core::allocate::request::Metrics;
 use cluster_core::allocate::room::Room;
 use cluster_core::allocate::{Peers, Shortage, Wanted, classify, conclude, wanted};
-use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp};
+use cluster_types::{Cid, Metric, PeerId, Pin, PinType, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The metric by which free space is known.
@@ -33,6 +33,25 @@ impl Choice {
     /// The metrics of a peer that the allocator needs, but that are not known.
     pub(crate) fn lacking(&self, peer: &PeerId) -> Vec<&String> {
         self.metrics.iter().filter(|(_, known)| !known.contains_key(peer)).map(|(name, _)| name).collect()
+    }
+
+    /// The same choice for content that these peers can have already. A full peer reports no free space, and so gets no other pin.
+    pub(crate) fn with_full(&self, peers: &[PeerId]) -> Self {
+        let mut metrics = self.metrics.clone();
+        let Some(spaces) = metrics.get_mut(FREE_SPACE) else { return Self { facts: self.facts.clone(), metrics } };
+        for &peer in peers {
+            spaces.entry(peer).or_insert_with(|| Metric {
+                name: FREE_SPACE.into(),
+                peer,
+                value: "0".into(),
+                expire: Timestamp::ZERO,
+                valid: true,
+                weight: 0,
+                partitionable: false,
+                received_at: Timestamp::ZERO,
+            });
+        }
+        Self { facts: self.facts.clone(), metrics }
     }
 }
 

@@ -155,6 +155,31 @@ fn further_copies_go_only_to_peers_with_room_for_them() {
     }
 }
 
+/// Pins are often removed because a disk is full.
+#[test]
+fn a_pin_returns_to_its_full_holder_if_no_other_peer_has_room() {
+    for (cluster, is_restored) in [false, true].into_iter().flat_map(|way| clusters().map(move |it| (it, way))) {
+        let key = complete::key(&cluster.pin_at(0, 1, cluster.id(1))).expect("a key");
+        cluster.run(10);
+        cluster.edit_records(vec![Complete { bytes: Some(2_000) }.edit(key)]);
+        for (peer, repo_size) in cluster.peers.iter().zip([1, 2_000, 1]) {
+            peer.daemon.world().repo = RepoStat { repo_size, storage_max: 2_000 };
+        }
+        cluster.ask(0, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+        cluster.run(120);
+
+        if is_restored {
+            let removed = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list").remove(0);
+            cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("restored");
+        } else {
+            cluster.pin(0, 1);
+        }
+        cluster.run(5);
+
+        assert_eq!(cluster.stored(0, 1).expect("pinned").allocations, [cluster.id(1)]);
+    }
+}
+
 #[test]
 fn a_check_finds_a_copy_missing_that_is_fetched_while_no_peer_has_the_content() {
     let cluster = Cluster::of(2, &setup(2, 2));
