@@ -64,7 +64,7 @@ fn proc_invited_machines_get_users_settings_and_trust_and_replace_the_first_for_
         let refusal = second.start(trusting, &Vec::from_iter(used.split(' ').skip(1)), "").failure();
         assert!(refusal.contains("unset CLUSTER_CRDT_TRUSTEDPEERS"), "{refusal}");
 
-        let _second = start(&second, &used).until_up();
+        let other = start(&second, &used).until_up();
         assert_ne!(second.run(ctl(), &["pin", "ls"]).code, 0, "it needs a login from the start");
         assert!(start(&third, &used).failure().contains("was used") && !third.service_json().exists());
         let cid = admin.add(&second);
@@ -79,6 +79,11 @@ fn proc_invited_machines_get_users_settings_and_trust_and_replace_the_first_for_
 
         assert!(admin.until_ok(&third, &format!("verify {cid}")).contains("2 whole"));
         assert!(start(&first, &admin.ok(&second, "peers invite")).failure().contains("removed for good"));
+        if consensus == "raft" {
+            let member = other.invitation().into_iter().find(|word| word.contains("/p2p/")).expect("an address");
+            let again = first.start(service(), &["daemon", "--bootstrap", &member], "");
+            eventually(|| if again.text().contains("removed for good") { Ok(()) } else { Err(again.text()) });
+        }
     }
 }
 
