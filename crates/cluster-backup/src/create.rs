@@ -75,6 +75,10 @@ pub(crate) async fn run(
     job.accept();
     let sequence = history.begin(&id, &survey, takes_over).await?;
     manifest::begin(&job.bucket, &id, sequence, history.me).await?;
+    if let Some(other) = history.rival(&job.bucket, &survey).await? {
+        manifest::withdraw(&job.bucket, &id, sequence).await?;
+        return Err(Error::Conflict(format!("another cluster has just begun the backup {other} in this location")));
+    }
     if let Some((id, _)) = survey.vanished.last() {
         let outcome = if takes_over { "their loss is accepted" } else { "see `ipfs-cluster-ctl health`" };
         job.note(format!(

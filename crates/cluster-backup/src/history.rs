@@ -23,7 +23,7 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
-use crate::manifest::{self, Flaw, STARTED, Stored, time_of};
+use crate::manifest::{self, Flaw, MANIFEST, STARTED, Stored, time_of};
 use crate::pack;
 use cluster_types::account::{RecordEdits, Records};
 use cluster_types::backup::{Backup, BackupState, Restorable};
@@ -412,6 +412,15 @@ impl<M: Memory> History<M> {
         self.change(Vec::from_iter(edits)).await.map(|()| sequence)
     }
 
+    /// A backup that another cluster has begun since the survey. Each looks after it has announced its own, so one sees the other.
+    pub(crate) async fn rival(&self, bucket: &Bucket, survey: &Survey) -> Result<Option<String>> {
+        let last = survey.backups.last().map_or(0, Stored::sequence);
+        let listed = manifest::list_objects(bucket).await?;
+        let remembered = self.read().await?;
+        let mut all = listed.into_iter().map(|(id, objects)| Stored { id, objects, manifest: None });
+        Ok(all.find(|backup| backup.sequence() > last && !remembered.has_made(&backup.id)).map(|backup| backup.id))
+    }
+
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
     pub(crate) async fn finish(&self, backup: &Backup, survey: &Survey) -> Result<()> {
         let sequence = survey.next_sequence;
@@ -437,7 +446,7 @@ impl<M: Memory> History<M> {
         ))
     }
 
-    /// Call this before a backup is removed. Returns the records as they were.
+    /// Call this before a backup is removed, and again after it. Returns the records as they were.
     pub(crate) async fn forget(&self, id: &str, survey: &Survey) -> Result<RecordEdits> {
         let remembered = self.read().await?;
         let without_it = |mut all: Vec<String>| {
@@ -458,14 +467,26 @@ impl<M: Memory> History<M> {
     }
 
     /// Records those of the backups that stay which an interrupted prune has forgotten, so that their loss is noticed again.
-    pub(crate) async fn adopt(&self, kept: &[&Stored], survey: &Survey) -> Result<()> {
+    pub(crate) async fn adopt(&self, bucket: &Bucket, kept: &[&Stored], survey: &Survey) -> Result<()> {
         let remembered = self.read().await?;
-        let is_forgotten = |backup: &&&Stored| remembered.keys_of(&backup.id).next().is_none();
-        let found = |backup: &&Stored| {
+        let is_forgotten = |backup: &&&Stored| !remembered.places_of(&backup.id).iter().any(|place| self.is_own(place));
+        let forgotten = kept.iter().rev().take(MADE_MAX).filter(is_forgotten);
+        let found = Vec::from_iter(forgotten.filter_map(|backup| {
             let made = Made::finished(&backup.summary(), backup.intact_manifest()?.sequence, survey.series);
-            Some(edit(self.key_of(&backup.id), Some(Made { is_found: true, ..made })))
-        };
-        self.change(kept.iter().rev().take(MADE_MAX).filter(is_forgotten).filter_map(found).collect()).await
+            Some((&backup.id, Made { is_found: true, ..made }))
+        }));
+        if found.is_empty() {
+            return Ok(());
+        }
+        self.change(found.iter().map(|(id, made)| edit(self.key_of(id), Some(made))).collect()).await?;
+        // The other prune can still be running. If it removes the backup after this list, it forgets it again.
+        let listed = manifest::list_objects(bucket).await?;
+        for (id, _) in found {
+            if !listed.get(id).is_some_and(|objects| objects.contains_key(MANIFEST)) {
+                self.forget(id, survey).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Undoes [`forget`](Self::forget), for a backup that could not be removed.

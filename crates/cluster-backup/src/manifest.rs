@@ -326,7 +326,17 @@ fn check_is_usable(bucket: &Bucket, all: &[Stored]) -> Result<()> {
 /// Shows that a backup is running.
 pub(crate) async fn begin(bucket: &Bucket, id: &str, sequence: u64, peer: PeerId) -> Result<()> {
     bucket.put(&path(id, STARTED), peer.to_string()).await?;
-    bucket.put(&path(id, &format!("{SEQUENCE}{sequence:06}")), Bytes::new()).await
+    bucket.put(&path_of_sequence(id, sequence), Bytes::new()).await
+}
+
+/// Undoes [`begin`], so that the backup gives its cluster no claim to the location.
+pub(crate) async fn withdraw(bucket: &Bucket, id: &str, sequence: u64) -> Result<()> {
+    bucket.delete(&path_of_sequence(id, sequence)).await?;
+    bucket.delete(&path(id, STARTED)).await
+}
+
+fn path_of_sequence(id: &str, sequence: u64) -> String {
+    path(id, &format!("{SEQUENCE}{sequence:06}"))
 }
 
 /// Writes the manifest, and returns the backup as the location then shows it.

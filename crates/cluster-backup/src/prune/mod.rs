@@ -71,7 +71,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     });
     let needed = mark(job, &catalog, &kept).await?;
     if !order.is_dry_run {
-        history.adopt(&kept, &survey).await?;
+        history.adopt(&job.bucket, &kept, &survey).await?;
     }
     for backup in expired {
         if !order.is_dry_run {
@@ -83,6 +83,8 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
                 }
                 return Err(error);
             }
+            // Another prune can have adopted it meanwhile.
+            history.forget(&backup.id, &survey).await?;
         }
         job.report(BackupReport::Backup(backup.summary())).await;
     }

@@ -3,6 +3,7 @@
 use super::world::World;
 use crate::error::Error;
 use crate::pack;
+use crate::retention::Retention;
 use cluster_types::backup::BackupState;
 use futures::future::join;
 use std::collections::BTreeSet;
@@ -164,6 +165,53 @@ async fn a_verification_during_a_prune_finds_no_damage() {
 
 /// Two backups at the same time have stored each block twice. A verification retires one copy while a prune removes the
 /// other, and then a second prune wants to remove the retired one.
+#[tokio::test(start_paused = true)]
+async fn of_two_clusters_that_begin_at_the_same_time_at_most_one_gets_the_location() {
+    let mut outcomes = BTreeSet::new();
+    for lead in (0..80).step_by(5) {
+        let world = World::with(&[1]);
+        let other = world.stranger();
+
+        let ended = join(world.create(10), after(lead, other.create(10))).await;
+
+        assert!(ended.0.is_err() || ended.1.is_err(), "lead {lead}");
+        // If both have failed, the location is still free.
+        world.create(1).await.unwrap();
+        other.create(1).await.unwrap_err();
+        outcomes.insert(ended.0.is_ok());
+    }
+    assert_eq!(outcomes, [false, true].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_holds_against_a_backup_that_begins_at_the_same_time() {
+    for lead in (0..80).step_by(5) {
+        let world = World::with(&[1]);
+        world.create(1).await.unwrap();
+        let other = world.stranger();
+        // Its backups get the later IDs.
+        world.now.update(|now| now + 60);
+
+        join(world.create(10), after(lead, other.take_over())).await.1.unwrap();
+
+        world.prune(1).await.expect_err(&format!("lead {lead}"));
+        other.create(1).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_one_prune_keeps_and_another_removes_has_not_vanished() {
+    let before = prunable().await;
+    for (lead, millis) in (0..400).step_by(10).flat_map(|lead| [(lead, 1), (lead, 30)]) {
+        let world = before.fork();
+        let keeping = world.prune_by(10, Retention { last: 2, ..Retention::default() }, false);
+
+        let _either_can_fail = join(after(lead, keeping), after(150, world.prune(millis))).await;
+
+        assert_eq!(world.history().survey(&world.bucket(0)).await.unwrap().vanished, [], "lead {lead}, {millis} ms");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn two_prunes_never_remove_both_copies_of_a_block() {
     let before = World::with(&[1, 2, 3]);
