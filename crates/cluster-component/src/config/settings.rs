@@ -302,7 +302,7 @@ impl Section {
         }
         let advised = |error: ConfigError| {
             if given.len() < group.len() {
-                ConfigError::new(&self.path, format!("{error} (set {names} in one call)"))
+                ConfigError::new(&self.path, format!("{error} (if it needs other keys, set {names} in one call)"))
             } else {
                 error
             }

@@ -139,7 +139,7 @@ impl Guard {
             true => {
                 Err(Refused::new(StatusCode::UNAUTHORIZED, "unauthorized: the cluster has users: log in as an admin"))
             }
-            false => Ok(()),
+            false => self.users.check_can_know().await,
         }
     }
 

@@ -145,6 +145,10 @@ impl Users {
         Ok(())
     }
 
+    pub(super) async fn check_can_know(&self) -> Result<(), Refused> {
+        Ok(self.rpc.call::<Accounts::CheckCanKnowUsers>(Target::Local, ()).await?)
+    }
+
     fn note(&self, exist: bool) {
         if exist && !self.exist.swap(true, Ordering::Relaxed) {
             tracing::info!("the cluster has users: the APIs need a login from now on");

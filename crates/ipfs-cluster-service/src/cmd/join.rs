@@ -72,7 +72,8 @@ fn ask() -> Result<Secret, Failure> {
     secret::parse(&prompt::hidden(question).ok_or(missing).doing(JOINING)?)
 }
 
-/// Prepares a peer that has a configuration. One that knows the member needs no check, so it starts while that is down.
+/// Prepares a peer that has a configuration. One that knows the member needs no check, so it starts while that is down. But without
+/// its datastore, only a member can tell it that the cluster has users.
 pub(super) fn as_existing_peer(
     folder: &Folder,
     address: &Multiaddr,
@@ -83,7 +84,8 @@ pub(super) fn as_existing_peer(
     let saved = Configuration::saved_secret(folder).unwrap_or_else(|| in_effect.cluster.secret.clone());
     let (me, known) = (daemon::load_identity(folder)?.id(), folder.peers_in(&in_effect.cluster.peerstore_file));
     let is_known = peer_id_of(address).map_or(!known.is_empty(), |peer| peer == me || known.contains(&peer));
-    if is_known && in_effect.cluster.secret == saved {
+    let has_state = folder.path().join(&in_effect.datastore.folder).exists() || peer_id_of(address) == Some(me);
+    if is_known && has_state && in_effect.cluster.secret == saved {
         return Ok(());
     }
     let contact = check(address, environment, Some(&saved))?;

@@ -121,6 +121,36 @@ fn proc_an_invited_machine_is_closed_although_it_has_never_met_a_member() {
     assert!(format!("{:?}", second.run(ctl(), &["user", "add", "eve", "--role", "admin"])).contains("unauthorized"));
 }
 
+fn keep_only_settings(host: &Host) {
+    let folder = host.service_json().parent().expect("a folder").to_owned();
+    for path in std::fs::read_dir(&folder).expect("listed").map(|entry| entry.expect("a file").path()) {
+        if !["service.json", "identity.json", "peerstore"].iter().any(|name| path.ends_with(name)) {
+            std::fs::remove_dir_all(&path).or_else(|_| std::fs::remove_file(&path)).expect("removed");
+        }
+    }
+}
+
+#[test]
+fn proc_a_member_that_is_restored_while_the_others_are_down_gets_no_admin_of_its_own() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, founder) = Admin::found(&first, "crdt");
+    let joined = start(&second, &admin.ok(&first, "peers invite")).until_up();
+    admin.until_ok(&second, "health");
+    let command = founder.invitation();
+    drop((joined, founder));
+    keep_only_settings(&second);
+
+    second.start(service(), &Vec::from_iter(command.iter().map(String::as_str)), "").failure();
+
+    let _daemon = second.start(service(), &["daemon"], "");
+    eventually(|| {
+        let run = second.run(ctl(), &["user", "add", "eve", "--role", "admin"]);
+        assert_ne!(run.code, 0);
+        if run.stderr.contains("which can have users") { Ok(()) } else { Err(run.stderr) }
+    });
+}
+
 #[test]
 fn proc_a_member_that_has_only_its_settings_left_is_closed_until_it_joins_again() {
     let Some(machines) = Machines::new() else { return };
@@ -133,11 +163,7 @@ fn proc_a_member_that_has_only_its_settings_left_is_closed_until_it_joins_again(
         std::fs::read(folder.join("peerstore")).ok().filter(|text| !text.is_empty()).ok_or("no peers".into())
     });
     drop(founder);
-    for path in std::fs::read_dir(&folder).expect("listed").map(|entry| entry.expect("a file").path()) {
-        if !["service.json", "identity.json", "peerstore"].iter().any(|name| path.ends_with(name)) {
-            std::fs::remove_dir_all(&path).or_else(|_| std::fs::remove_file(&path)).expect("removed");
-        }
-    }
+    keep_only_settings(&first);
 
     let up = first.start(service(), &["daemon"], "");
 
