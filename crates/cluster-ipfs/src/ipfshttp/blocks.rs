@@ -124,7 +124,7 @@ impl IpfsHttp {
         if self.can_import().await? { self.import(&mut rest).await } else { self.put_runs(&mut rest).await }
     }
 
-    async fn put_runs(&self, blocks: Source<'_>) -> Result<(), ConnectorError> {
+    pub(super) async fn put_runs(&self, blocks: Source<'_>) -> Result<(), ConnectorError> {
         let mut next = blocks.next().await.transpose()?;
         while let Some(first) = next {
             next = self.put_run(first, blocks).await?;

@@ -7,6 +7,7 @@
 mod blocks;
 mod denied;
 mod disk;
+mod full;
 mod gc_roots;
 mod hashes;
 mod import;
@@ -53,7 +54,7 @@ use serde::Deserialize;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch::Sender;
 use tokio::sync::{Mutex, RwLock};
@@ -104,6 +105,8 @@ pub struct IpfsHttp {
     damaged_blocks: repair::Damaged,
     denied: denied::Denied,
     probe: disk::Probe,
+    /// Whether the daemon has refused blocks because its disk is [`full`].
+    is_full: AtomicBool,
     /// Whether the pass over the [`roots`] has not ended since the start of this peer, or of the daemon.
     are_roots_unknown: Sender<bool>,
     /// How often damaged blocks were found. Kubo has no index of the pins that need a block.
@@ -186,6 +189,7 @@ impl IpfsHttp {
             restarts: Sender::new(0),
             denied: denied::Denied::default(),
             probe: disk::Probe::default(),
+            is_full: AtomicBool::new(false),
             are_roots_unknown: Sender::new(false),
             damaged: repair::Damaged::default(),
             damaged_blocks: repair::Damaged::default(),
@@ -292,6 +296,7 @@ impl IpfsConnector for IpfsHttp {
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let pinned = self.pin_cid(pin, progress).await;
+        self.note_if_full(&pinned);
         match &pinned {
             Ok(()) => Box::pin(self.probe_with(pin)).await,
             Err(error) => Box::pin(self.clear_way(pin, error)).await?,
@@ -324,7 +329,8 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {
-        Self::read("repo/stat", &self.daemon.call("repo/stat?size-only=true", self.timeout()).await?)
+        let stat = Self::read("repo/stat", &self.daemon.call("repo/stat?size-only=true", self.timeout()).await?)?;
+        Ok(Box::pin(self.limited_by_disk(stat)).await)
     }
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
@@ -389,6 +395,7 @@ impl IpfsConnector for IpfsHttp {
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError> {
         let began_at = self.clock.now().mono;
         let stored = async { self.check_add(self.put_blocks(blocks).await?, began_at).await }.await;
+        self.note_if_full(&stored);
         self.count_trigger();
         stored
     }
@@ -536,6 +543,26 @@ mod tests {
         assert_eq!(counted(), 2);
         connector.repo_gc().await.expect("collected");
         assert_eq!(counted(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_daemon_whose_disk_is_full_has_no_free_space_until_it_stores_a_block() {
+        let kubo = FakeKubo::start();
+        let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+        let clock = Arc::new(ManualClock::default());
+        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
+        let connector = IpfsHttp::new(config, parts).expect("an address");
+        let has_room = async || connector.repo_stat().await.map(|stat| stat.storage_max > stat.repo_size);
+        let put = "POST /api/v0/block/put?allow-big-block=true&cid-codec=raw&mhlen=32&mhtype=sha2-256&pin=false";
+        let body = r#"{"Message":"write: no space left on device","Code":0,"Type":"error"}"#.into();
+        kubo.world().scripted.insert(put.into(), Scripted { status: 500, headers: Vec::new(), body });
+        kubo.world().refuse_pins = Some("write: no space left on device".into());
+        assert_eq!(has_room().await, Ok(true));
+
+        connector.pin(&Pin::new(CID.parse().expect("a CID"), PinOptions::default()), None).await.expect_err("full");
+
+        assert_eq!([has_room().await, has_room().await, has_room().await], [Ok(false), Ok(true), Ok(true)]);
+        assert_eq!(kubo.world().blocks.len(), 1);
     }
 
     #[tokio::test]

@@ -92,7 +92,9 @@ impl MainCluster {
                 }
                 self.log_excluded_peers(&choice);
             }
-            return chosen;
+            // A holder needs no room for its copy.
+            return chosen
+                .or_else(|error| self.planner.allocate(&choice.with_full(stored), pin, stored).or(Err(error)));
         }
     }
 
@@ -108,11 +110,11 @@ impl MainCluster {
         if named.is_empty() && pin.kind != PinType::Data {
             return None;
         }
+        let bytes = self.planner.size_of(pin).ok()?;
         if named.is_empty() && self.parts.connector.is_imported(&pin.cid) {
             let me = [self.parts.rpc.me()];
-            return preferring(&me, &me, 0).ok().map(Ok);
+            return preferring(&me, &me, bytes).ok().map(Ok);
         }
-        let bytes = self.planner.size_of(pin).ok()?;
         if bytes == 0 && named.iter().all(|peer| choice.lacking(peer).is_empty()) {
             return None;
         }

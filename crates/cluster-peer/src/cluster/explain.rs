@@ -54,7 +54,7 @@ impl MainCluster {
                 " No peer is known to have had all of the content."
             } else if known::restorable(&*self.state)?.cids.contains(&pin.cid) {
                 " The backups have the content: run `ipfs-cluster-ctl backup restore --lost`."
-            } else if pin.kind != PinType::Meta && known::size(&*self.state, pin)?.is_some() {
+            } else if pin.kind != PinType::Meta && known::record(&*self.state, pin)?.is_some() {
                 " A peer has had all of the content before."
             } else {
                 ""

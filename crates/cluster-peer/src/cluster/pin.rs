@@ -246,7 +246,14 @@ impl MainCluster {
         {
             return Ok(peers);
         }
-        self.allocate(&pin, None).await
+        match self.allocate(&pin, None).await {
+            // An upload that replaces the damaged blocks of a full peer needs no room.
+            Err(error @ ClusterError::Allocation(_)) => {
+                let named = pin.options.user_allocations.as_deref().unwrap_or_default();
+                self.planner.allocate(&self.choice().await?.with_full(named), &pin, &[]).or(Err(error))
+            }
+            chosen => chosen,
+        }
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {

@@ -58,8 +58,15 @@ impl CatchingUp {
                 pin.kind == PinType::Data && imported.get(&pin.cid).is_some_and(covers)
             };
             let own = Vec::from_iter(pins.iter().filter(is_imported).cloned());
-            let unrecorded = cluster.records_of(&own)?.into_iter().zip(own).filter(|(record, _)| record.is_none());
-            cluster.record(unrecorded.map(|(_, pin)| (pin, Complete { bytes: None })).collect()).await?;
+            let records = cluster.records_of(&own)?.into_iter().zip(own);
+            let unrecorded = Vec::from_iter(records.filter(|(record, _)| record.is_none()).map(|(_, pin)| pin));
+            // The tracker reports such a copy as kept, until the holders have theirs.
+            let me = cluster.parts.rpc.me();
+            let of_others = Vec::from_iter(unrecorded.iter().filter(|pin| pin.is_remote_to(&me)).map(|pin| pin.cid));
+            if !of_others.is_empty() {
+                cluster.parts.tracker.release(of_others).await?;
+            }
+            cluster.record(unrecorded.into_iter().map(|pin| (pin, Complete { bytes: None })).collect()).await?;
             let recorders = cluster.roster.quorum().await?.present;
             pins.retain(|pin| cluster.turn(pin, &recorders) <= self.passes);
             let unmeasured = self.ask_about(pins, since).await?;

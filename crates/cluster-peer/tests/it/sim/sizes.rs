@@ -8,7 +8,7 @@ use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_core::pinset::complete::{self, Complete};
 use cluster_types::integrity::CheckResult;
 use cluster_types::problem::ProblemKind;
-use cluster_types::{Condition, Edit, GoDuration, Pin, RepoStat};
+use cluster_types::{Condition, Edit, GoDuration, Pin, PinOptions, RepoStat};
 use futures::TryStreamExt;
 
 /// The size that the simulated daemons report.
@@ -177,6 +177,27 @@ fn a_pin_returns_to_its_full_holder_if_no_other_peer_has_room() {
         cluster.run(5);
 
         assert_eq!(cluster.stored(0, 1).expect("pinned").allocations, [cluster.id(1)]);
+    }
+}
+
+#[test]
+fn a_full_holder_takes_what_needs_no_room() {
+    for cluster in clusters() {
+        cluster.pin_at(0, 1, cluster.id(1));
+        for peer in &cluster.peers {
+            peer.daemon.world().repo = RepoStat { repo_size: 2_000, storage_max: 2_000 };
+        }
+        cluster.run(120);
+        let renamed = Pin::new(cid(1), PinOptions { name: "other".into(), ..copies(1) });
+        let upload = |user_allocations| {
+            let pin = Pin::new(cid(1), PinOptions { user_allocations, ..copies(1) });
+            cluster.ask(0, |c| async move { c.allocate_bytes(pin, 0).await }).ok()
+        };
+
+        let pinned = cluster.ask(0, |c| async move { c.pin(renamed).await }).expect("pinned");
+
+        assert_eq!(pinned.allocations, [cluster.id(1)]);
+        assert_eq!((upload(None), upload(Some(pinned.allocations.clone()))), (None, Some(pinned.allocations)));
     }
 }
 

@@ -1,0 +1,42 @@
+//! Notices that the disk of the daemon is full. Kubo reports only its `StorageMax`, whatever room the disk has.
+
+use super::IpfsHttp;
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::Block;
+use cluster_component::refusal::RefusalCause;
+use cluster_types::{Cid, RepoStat};
+use futures::stream;
+use std::sync::atomic::Ordering;
+
+/// A disk that takes a new block of this size is not full any more. The next garbage collection removes the block.
+const TRIED_BYTES: usize = 1 << 20;
+
+impl IpfsHttp {
+    /// Call this with the result of each request that stores blocks.
+    pub(super) fn note_if_full(&self, stored: &Result<(), ConnectorError>) {
+        if stored.as_ref().is_err_and(|error| error.refusal() == Some(RefusalCause::Full)) {
+            self.is_full.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Leaves no free space from a refusal on, until the daemon stores a block again.
+    pub(super) async fn limited_by_disk(&self, stat: RepoStat) -> RepoStat {
+        if !self.is_full.load(Ordering::Relaxed) {
+            return stat;
+        }
+        if self.store_new_block().await.is_ok() {
+            self.is_full.store(false, Ordering::Relaxed);
+            return stat;
+        }
+        let repo_size = stat.repo_size.max(1);
+        RepoStat { repo_size, storage_max: stat.storage_max.min(repo_size) }
+    }
+
+    /// Kubo writes no block that it has, so each one differs.
+    async fn store_new_block(&self) -> Result<(), ConnectorError> {
+        let mut data = self.clock.now().wall.unix_nanos().to_be_bytes().to_vec();
+        data.resize(TRIED_BYTES, 0);
+        let block = Block::verified(Cid(dag::hash::Naming::default().cid(dag::RAW, &data)), data.into());
+        self.put_runs(&mut stream::iter([Ok(block)])).await
+    }
+}
