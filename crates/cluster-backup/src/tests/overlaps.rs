@@ -178,9 +178,9 @@ async fn of_two_clusters_that_begin_at_the_same_time_at_most_one_gets_the_locati
         // If both have failed, the location is still free.
         world.create(1).await.unwrap();
         other.create(1).await.unwrap_err();
-        outcomes.insert(ended.0.is_ok());
+        outcomes.insert(matches!(ended.1, Err(Error::Conflict(_))));
     }
-    assert_eq!(outcomes, [false, true].into());
+    assert_eq!(outcomes, [false, true].into(), "it is refused before its announcement, or after it");
 }
 
 #[tokio::test(start_paused = true)]

@@ -147,7 +147,8 @@ fn proc_a_member_that_is_restored_while_the_others_are_down_gets_no_admin_of_its
     eventually(|| {
         let run = second.run(ctl(), &["user", "add", "eve", "--role", "admin"]);
         assert_ne!(run.code, 0);
-        if run.stderr.contains("which can have users") { Ok(()) } else { Err(run.stderr) }
+        let text = format!("{run:?}");
+        if text.contains("which can have users") { Ok(()) } else { Err(text) }
     });
 }
 
