@@ -163,8 +163,6 @@ async fn a_verification_during_a_prune_finds_no_damage() {
     }
 }
 
-/// Two backups at the same time have stored each block twice. A verification retires one copy while a prune removes the
-/// other, and then a second prune wants to remove the retired one.
 #[tokio::test(start_paused = true)]
 async fn of_two_clusters_that_begin_at_the_same_time_at_most_one_gets_the_location() {
     let mut outcomes = BTreeSet::new();
@@ -212,6 +210,8 @@ async fn a_backup_that_one_prune_keeps_and_another_removes_has_not_vanished() {
     }
 }
 
+/// Two backups at the same time have stored each block twice. A verification retires one copy while a prune removes the
+/// other, and then a second prune wants to remove the retired one.
 #[tokio::test(start_paused = true)]
 async fn two_prunes_never_remove_both_copies_of_a_block() {
     let before = World::with(&[1, 2, 3]);
