@@ -6,6 +6,7 @@
 
 use super::{Feed, RETRIED_AFTER};
 use crate::census::{Question, Tally};
+use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster, Target};
@@ -80,8 +81,8 @@ struct Checks {
     queue: BTreeSet<(Duration, Cid)>,
     /// The pins that had readers of their own in the last round, and `None` if there were readers of all.
     wanted: BTreeSet<Option<Cid>>,
-    /// The members at the last search for pins of lost peers.
-    swept_with: BTreeSet<PeerId>,
+    /// The members at the last whole search for pins of lost peers. `None` after a loss: that peer can have come since, and got pins.
+    swept_with: Option<BTreeSet<PeerId>>,
     sweep_at: Duration,
 }
 
@@ -192,7 +193,10 @@ impl Checks {
                     self.watch(cid, Watch::default(), &mut batch)?
                 }
                 (EventKind::PinRemoved, Some(cid)) => batch.delete(Table::Feed, key(&cid)),
-                (EventKind::PeerLost, _) => self.sweep_at = self.now(),
+                (EventKind::PeerLost | EventKind::PeerLeft, _) => {
+                    self.sweep_at = self.now();
+                    self.swept_with = None;
+                }
                 _ => {}
             }
         }
@@ -208,22 +212,34 @@ impl Checks {
             return Ok(());
         }
         let (feed, mut batch) = (Arc::clone(&self.feed), Batch::new());
-        let failed = TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED;
-        let failed = feed.rpc.stream::<Cluster::StatusAll>(Target::Local, failed).err_into::<ClusterError>();
-        let mut pages = failed.map_ok(|page| page.into_iter().filter_map(|info| info.cid).collect::<Vec<_>>()).boxed();
         let facts = feed.roster.facts_of_present().await?;
         let up: BTreeSet<PeerId> = facts.up().copied().collect();
-        if up != std::mem::replace(&mut self.swept_with, up.clone()) {
+        if self.swept_with.as_ref() != Some(&up) {
             let lost = Arc::clone(&feed.state).placed(Arc::new(move |placement| facts.is_short(placement)));
-            pages = lost.map(|page| Ok(page?.into_iter().map(|pin| pin.cid).collect())).chain(pages).boxed();
+            let lost = lost.map(|page| Ok(page?.into_iter().map(|pin| pin.cid).collect())).boxed();
+            self.swept_with = self.watch_listed(lost, &mut batch).await?.then_some(up);
         }
-        while self.watched.len() < WATCHED_MAX / 2
-            && let Some(Some(page)) = in_time(&*feed.clock, SWEPT_EVERY, pages.next()).await
-        {
-            blocking(|| self.watch_new(page?, &mut batch))?;
-        }
+        let failed = TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED;
+        let failed = feed.rpc.stream::<Cluster::StatusAll>(Target::Local, failed).err_into::<ClusterError>();
+        let failed = failed.map_ok(|page| page.into_iter().filter_map(|info| info.cid).collect()).boxed();
+        self.watch_listed(failed, &mut batch).await?;
         self.sweep_at = self.now() + SWEPT_EVERY;
         Ok(feed.append(&[], batch)?)
+    }
+
+    /// Returns whether it has reached the end of the list.
+    async fn watch_listed(
+        &mut self,
+        mut pages: PageStream<Cid, ClusterError>,
+        batch: &mut Batch,
+    ) -> Result<bool, ClusterError> {
+        while self.watched.len() < WATCHED_MAX / 2
+            && let Some(next) = in_time(&*self.feed.clock, SWEPT_EVERY, pages.next()).await
+        {
+            let Some(page) = next else { return Ok(true) };
+            blocking(|| self.watch_new(page?, batch))?;
+        }
+        Ok(false)
     }
 
     fn watch_new(&mut self, cids: Vec<Cid>, batch: &mut Batch) -> Result<(), ClusterError> {

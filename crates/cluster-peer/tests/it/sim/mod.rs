@@ -15,6 +15,7 @@ mod content;
 mod derived;
 mod disk;
 mod embedded;
+mod events;
 mod exports;
 mod folders;
 mod follow;
