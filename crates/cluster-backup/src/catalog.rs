@@ -3,7 +3,7 @@
 
 use crate::bucket::{Listed, SMALL_AT_ONCE};
 use crate::error::{Error, Result};
-use crate::index::{self, Entry, UNKNOWN_LINKS};
+use crate::index::{self, Entry, Index, UNKNOWN_LINKS};
 use crate::job::Job;
 use crate::table::{Table, Value};
 use crate::{pack, retired};
@@ -74,8 +74,8 @@ impl Catalog {
         let mut indexes = stream::iter(others).map(read).buffered(SMALL_AT_ONCE);
         while let Some(((name, listed), index)) = indexes.try_next().await? {
             let entries = match index {
-                Some(entries) => Some(entries).filter(|all| is_as_listed(job, all, listed)),
-                None => rebuild_index(job, &name, purpose).await?,
+                Some(index) => is_as_listed(job, &index, listed).then_some(index.entries),
+                None => rebuild_index(job, &name, listed, purpose).await?,
             };
             match entries {
                 Some(entries) => catalog.add_listed(name, listed, false, &entries)?,
@@ -211,15 +211,15 @@ fn key_of_copy(cid: &Cid, copy: u8) -> Vec<u8> {
 
 /// The blocks that a pack should have, by its index or else by its own bytes, and whether these are all.
 pub(crate) async fn entries_of(job: &Job, name: &str) -> Result<(Vec<Entry>, bool)> {
-    if let Some(entries) = read_index(job, name).await? {
-        return Ok((entries, true));
+    if let Some(index) = read_index(job, name).await? {
+        return Ok((index.entries, true));
     }
     let (entries, damage) = pack::scan(&job.bucket.read(&pack::path(name)).await?.unwrap_or_default().bytes);
     Ok((entries, damage.is_none()))
 }
 
 /// `None`: it is missing, damaged or unreadable. Its pack says the same.
-pub(crate) async fn read_index(job: &Job, name: &str) -> Result<Option<Vec<Entry>>> {
+pub(crate) async fn read_index(job: &Job, name: &str) -> Result<Option<Index>> {
     match job.bucket.read(&index::path(name)).await {
         Err(Error::Unreadable { .. }) => Ok(None),
         read => Ok(read?.and_then(|plain| index::decode(&plain.bytes))),
@@ -227,19 +227,20 @@ pub(crate) async fn read_index(job: &Job, name: &str) -> Result<Option<Vec<Entry
 }
 
 /// Whether a pack has the size that follows from its index.
-pub(crate) fn is_as_listed(job: &Job, entries: &[Entry], listed: Listed) -> bool {
-    entries.last().is_some_and(|last| job.bucket.fits(listed.size, last.range().end))
+pub(crate) fn is_as_listed(job: &Job, index: &Index, listed: Listed) -> bool {
+    index.stored_bytes.is_none_or(|size| u64::from(size) == listed.size)
+        && index.entries.last().is_some_and(|last| job.bucket.fits(listed.size, last.range().end))
 }
 
 /// `None`: the pack is damaged or unreadable too, or was just removed.
-async fn rebuild_index(job: &Job, name: &str, purpose: Purpose) -> Result<Option<Vec<Entry>>> {
+async fn rebuild_index(job: &Job, name: &str, listed: Listed, purpose: Purpose) -> Result<Option<Vec<Entry>>> {
     let plain = match job.bucket.read(&pack::path(name)).await {
         Err(Error::Unreadable { .. }) => return Ok(None),
         read => read?.unwrap_or_default(),
     };
     let (entries, None) = pack::scan(&plain.bytes) else { return Ok(None) };
     if purpose == Purpose::Backup {
-        job.bucket.put(&index::path(name), job.bucket.seal(index::encode(&entries))).await?;
+        index::write(&job.bucket, name, entries.clone(), listed.size).await?;
     }
     Ok(Some(entries))
 }

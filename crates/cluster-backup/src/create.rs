@@ -79,6 +79,7 @@ pub(crate) async fn run(
         manifest::withdraw(&job.bucket, &id, sequence).await?;
         return Err(Error::Conflict(format!("another cluster has just begun the backup {other} in this location")));
     }
+    history.claim(&id, &survey).await?;
     if let Some((id, _)) = survey.vanished.last() {
         let outcome = if takes_over { "their loss is accepted" } else { "see `ipfs-cluster-ctl health`" };
         job.note(format!(

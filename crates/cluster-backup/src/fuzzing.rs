@@ -21,7 +21,7 @@ pub fn samples() -> Vec<Vec<u8>> {
     for block in [node, leaf] {
         pack.add(Cid(block.cid), &block.data);
     }
-    let mut index = index::encode(&pack.entries);
+    let mut index = index::encode(&index::Index { entries: pack.entries, stored_bytes: Some(1) });
     index.truncate(index.len() - ring::digest::SHA256_OUTPUT_LEN);
     let files = [("pins-000001.json".to_owned(), Checksum::of(&line))].into();
     let manifest = Manifest { pins: 1, uploaded_bytes: 1, files, ..Manifest::default() }.sealed("", None);
@@ -47,11 +47,11 @@ pub fn check(input: &[u8]) {
     assert!(entries.iter().all(|entry| entry.checked_data(&bytes, 0).is_some()));
     assert!(damage.is_some() || entries.last().is_some_and(|last| last.range().end == input.len() as u64));
 
-    if let Some(entries) = index::decode(&index::with_checksum(input.to_vec()).into()) {
-        for entry in &entries {
+    if let Some(index) = index::decode(&index::with_checksum(input.to_vec()).into()) {
+        for entry in &index.entries {
             let _any = (entry.linked(), entry.checked_data(&bytes, 1));
         }
-        assert_eq!(index::decode(&index::encode(&entries).into()), Some(entries));
+        assert_eq!(index::decode(&index::encode(&index).into()), Some(index));
     }
     assert!(KEY.decrypt(input).bytes.len() <= input.len());
     let text = String::from_utf8_lossy(input);

@@ -84,6 +84,9 @@ pub(crate) struct Made {
     /// The cluster has only found it. That gives it no other copy of the location.
     #[serde(default)]
     is_found: bool,
+    /// It has yet to look for a [rival](History::rival), so it gives the cluster no claim to its location.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_tentative: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,7 +135,8 @@ pub(crate) struct Survey {
     pub(crate) backups: Vec<Stored>,
     /// The finished backups that have no manifest any more, with their numbers.
     pub(crate) vanished: Vec<(String, u64)>,
-    pub(crate) is_ours: bool,
+    /// The latest backup, if another cluster has made it.
+    foreign: Option<String>,
     next_sequence: u64,
     series: u64,
     /// The places under which the records know this location, that of this peer first.
@@ -159,7 +163,11 @@ impl Latest {
 impl Made {
     fn finished(backup: &Backup, sequence: u64, series: u64) -> Self {
         let is_incomplete = backup.state == BackupState::Incomplete;
-        Self { sequence, series, pins_incomplete: Some(backup.pins_incomplete), is_incomplete, is_found: false }
+        Self { pins_incomplete: Some(backup.pins_incomplete), is_incomplete, ..Self::running(sequence, series) }
+    }
+
+    fn running(sequence: u64, series: u64) -> Self {
+        Self { sequence, series, pins_incomplete: None, is_incomplete: false, is_found: false, is_tentative: false }
     }
 }
 
@@ -347,27 +355,30 @@ impl<M: Memory> History<M> {
             self.inherited.is_some_and(|at| at.trunc_secs() == backup.summary().started_at.trunc_secs())
         };
         let is_owned = |id: &str| after.has_made(id) || after.places_of(id).iter().any(|place| self.is_own(place));
-        let is_ours = match backups.last() {
+        let mut claims = Vec::from_iter(&backups);
+        claims.retain(|backup| !after.records_of(&backup.id).any(|made| made.is_tentative));
+        let is_ours = match claims.last() {
             // A takeover that has written nothing has only found it.
             Some(latest) if latest.sequence() > 0 => after.has_made(&latest.id),
             _ => {
-                backups.iter().all(|backup| backup.manifest.is_none())
-                    || backups.iter().any(|backup| is_inherited(backup) || is_owned(&backup.id))
+                claims.iter().all(|backup| backup.manifest.is_none())
+                    || claims.iter().any(|backup| is_inherited(backup) || is_owned(&backup.id))
             }
         };
+        let foreign = claims.last().filter(|_| !is_ours).map(|backup| backup.id.clone());
         // Of all places, because the backups of another one can be copied here later.
         let remembered = after.below::<Made>(MADE).map(|(_, made)| made.sequence).max();
         let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
         let series = latest.series.or_else(|| after.made(&self.place).pop().map(|(_, made)| made.series));
         let series = series.unwrap_or(next_sequence);
-        Ok(Survey { backups, vanished, is_ours, next_sequence, series, places, latest })
+        Ok(Survey { backups, vanished, foreign, next_sequence, series, places, latest })
     }
 
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the
     /// first one at a place, so that their loss is noticed too.
     pub(crate) async fn begin(&self, id: &str, survey: &Survey, takes_over: bool) -> Result<u64> {
         let Survey { next_sequence: sequence, series, .. } = *survey;
-        let made = Made { sequence, series, pins_incomplete: None, is_incomplete: false, is_found: false };
+        let made = Made { is_tentative: true, ..Made::running(sequence, series) };
         if takes_over {
             // Only here: another place can be a copy of this one, which has them.
             let lost = survey.vanished.iter().map(|(id, _)| (self.key_of(id), None));
@@ -419,6 +430,11 @@ impl<M: Memory> History<M> {
         let remembered = self.read().await?;
         let mut all = listed.into_iter().map(|(id, objects)| Stored { id, objects, manifest: None });
         Ok(all.find(|backup| backup.sequence() > last && !remembered.has_made(&backup.id)).map(|backup| backup.id))
+    }
+
+    /// Call this when the backup has no rival.
+    pub(crate) async fn claim(&self, id: &str, survey: &Survey) -> Result<()> {
+        self.change(vec![edit(self.key_of(id), Some(Made::running(survey.next_sequence, survey.series)))]).await
     }
 
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
@@ -571,16 +587,20 @@ impl Survey {
         Vec::from_iter(remembered.damaged_at(&self.places[0], is_listed))
     }
 
+    pub(crate) fn is_ours(&self) -> bool {
+        self.foreign.is_none()
+    }
+
     pub(crate) async fn check_is_ours(&self, bucket: &Bucket) -> Result<()> {
-        let Some(latest) = self.backups.last().filter(|_| !self.is_ours) else { return Ok(()) };
-        let started = bucket.get(&manifest::path(&latest.id, STARTED)).await.ok().flatten().unwrap_or_default();
+        let Some(latest) = &self.foreign else { return Ok(()) };
+        let started = bucket.get(&manifest::path(latest, STARTED)).await.ok().flatten().unwrap_or_default();
         let peer = str::from_utf8(&started).ok().and_then(|text| text.parse::<PeerId>().ok());
         Err(Error::Invalid(format!(
             "{} belongs to another cluster: this one has not made its latest backup, {}{}. Choose another location. If that \
              cluster is gone, or this one has lost its datastore, restore what you need, and run `ipfs-cluster-ctl backup create \
              --take-over`",
             bucket.location,
-            latest.id,
+            latest,
             peer.map(|peer| format!(", which is from the peer {peer}")).unwrap_or_default()
         )))
     }

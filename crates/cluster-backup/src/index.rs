@@ -2,12 +2,15 @@
 //! An index can be rebuilt from its pack.
 //!
 //! ```text
-//! "ipfs-cluster backup index 1\n" │ entry … │ SHA-256 of all bytes before
+//! "ipfs-cluster backup index 2\n" │ size of the stored pack │ entry … │ SHA-256 of all bytes before
 //! entry: offset │ length │ size of the links │ CID │ the CIDs of the links
 //! ```
 //!
-//! Numbers have four bytes, big-endian. A size of 2³² - 1 means that the links are unknown.
+//! Numbers have four bytes, big-endian. A size of 2³² - 1 means that the links are unknown. Version 1 lacks the size of the pack.
+//! That follows from the entries unless the pack is encrypted, so only such packs have version 2.
 
+use crate::bucket::Bucket;
+use crate::error::Result;
 use bytes::{Buf, BufMut, Bytes};
 use cluster_types::Cid;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
@@ -15,8 +18,16 @@ use std::ops::Range;
 
 pub(crate) const FOLDER: &str = "index";
 pub(crate) const SUFFIX: &str = ".idx";
-const MAGIC: &[u8] = b"ipfs-cluster backup index 1\n";
+const MAGIC_1: &[u8] = b"ipfs-cluster backup index 1\n";
+const MAGIC_2: &[u8] = b"ipfs-cluster backup index 2\n";
 pub(crate) const UNKNOWN_LINKS: u32 = u32::MAX;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Index {
+    pub(crate) entries: Vec<Entry>,
+    /// The size of the pack, if it is encrypted: its header has no fixed size.
+    pub(crate) stored_bytes: Option<u32>,
+}
 
 /// A block in a pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,9 +81,15 @@ pub(crate) fn path(pack: &str) -> String {
     format!("{FOLDER}/{pack}{SUFFIX}")
 }
 
-pub(crate) fn encode(entries: &[Entry]) -> Vec<u8> {
-    let mut out = MAGIC.to_vec();
-    for entry in entries {
+/// Call this after the upload of the pack, which has this size at the location.
+pub(crate) async fn write(bucket: &Bucket, pack: &str, entries: Vec<Entry>, stored_bytes: u64) -> Result<()> {
+    let stored_bytes = u32::try_from(stored_bytes).ok().filter(|_| bucket.key.is_some());
+    bucket.put(&path(pack), bucket.seal(encode(&Index { entries, stored_bytes }))).await
+}
+
+pub(crate) fn encode(index: &Index) -> Vec<u8> {
+    let mut out = index.stored_bytes.map_or(MAGIC_1.to_vec(), |size| [MAGIC_2, &size.to_be_bytes()].concat());
+    for entry in &index.entries {
         [entry.offset, entry.length, entry.links_size()].into_iter().for_each(|number| out.put_u32(number));
         out.extend(entry.cid.to_bytes());
         out.extend_from_slice(entry.links.as_deref().unwrap_or_default());
@@ -87,9 +104,15 @@ pub(crate) fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// `None`: it is damaged, or has another version.
-pub(crate) fn decode(bytes: &Bytes) -> Option<Vec<Entry>> {
+pub(crate) fn decode(bytes: &Bytes) -> Option<Index> {
     let (body, checksum) = bytes.split_last_chunk::<SHA256_OUTPUT_LEN>()?;
-    let mut rest = body.strip_prefix(MAGIC).filter(|_| digest(&SHA256, body).as_ref() == checksum)?;
+    let (magic, mut rest) =
+        body.split_at_checked(MAGIC_1.len()).filter(|_| digest(&SHA256, body).as_ref() == checksum)?;
+    let stored_bytes = match magic {
+        MAGIC_1 => None,
+        MAGIC_2 => Some(rest.try_get_u32().ok()?),
+        _ => return None,
+    };
     let mut entries = Vec::new();
     while !rest.is_empty() {
         let offset = rest.try_get_u32().ok()?;
@@ -102,5 +125,5 @@ pub(crate) fn decode(bytes: &Bytes) -> Option<Vec<Entry>> {
         };
         entries.push(Entry { cid, offset, length, links });
     }
-    Some(entries)
+    Some(Index { entries, stored_bytes })
 }

@@ -52,9 +52,11 @@ pub(crate) async fn packing<T>(
     };
     let upload = async |(number, pack): (u32, Builder)| {
         let name = catalog.packs()[number as usize].name.clone();
+        let stored = job.bucket.seal(pack.bytes);
+        let stored_bytes = stored.len() as u64;
         // In this order, an index without its pack means damage.
-        job.bucket.put(&pack::path(&name), job.bucket.seal(pack.bytes)).await?;
-        job.bucket.put(&index::path(&name), job.bucket.seal(index::encode(&pack.entries))).await
+        job.bucket.put(&pack::path(&name), stored).await?;
+        index::write(&job.bucket, &name, pack.entries, stored_bytes).await
     };
     let uploads = stream::poll_fn(|cx| waiting.poll_recv(cx)).map(upload).buffer_unordered(UPLOADS_AT_ONCE);
     Ok(futures::future::try_join(fill, uploads.try_collect::<()>()).await?.0)

@@ -59,7 +59,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         }
         let noted = history.change_suspects(|packs| packs.extend([name.clone()])).await;
         // Another cluster's location is only read.
-        let is_retired = survey.is_ours && retired::retire_as_damaged(&job.bucket, name).await.is_ok();
+        let is_retired = survey.is_ours() && retired::retire_as_damaged(&job.bucket, name).await.is_ok();
         if let Some(error) = noted.err().filter(|_| !is_retired) {
             job.note(format!("later backups will still rely on {}: {error}", pack::path(name))).await;
         }
@@ -77,7 +77,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         seen.extend(round);
         unseen.retain(|name, _| has_any_gone && !seen.contains(name));
     }
-    for (name, mark) in retired.iter().filter(|(name, _)| survey.is_ours && seen.contains(*name)) {
+    for (name, mark) in retired.iter().filter(|(name, _)| survey.is_ours() && seen.contains(*name)) {
         let _the_next_check_retries = match (damaged.contains(name), retired::is_for_damage(mark)) {
             (true, false) => retired::retire_as_damaged(&job.bucket, name).await,
             (false, true) => retired::retire(&job.bucket, name).await,
@@ -161,8 +161,8 @@ async fn check_packs(
 ) -> Result<BTreeSet<String>> {
     let check = async |(name, listed): (String, Listed)| {
         let index = if is_due(&name) { None } else { catalog::read_index(job, &name).await? };
-        let checked = match index.filter(|entries| catalog::is_as_listed(job, entries, listed)) {
-            Some(entries) => (entries, true),
+        let checked = match index.filter(|index| catalog::is_as_listed(job, index, listed)) {
+            Some(index) => (index.entries, true),
             None => {
                 let checked = check_pack(job, &name).await?;
                 if !checked.1 {
@@ -200,7 +200,7 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
         job.object_damaged(index::path(name), "is damaged: the next backup rebuilds it").await;
     }
     let (found, damage) = pack::scan(&plain.bytes);
-    let index = index.flatten();
+    let index = index.flatten().map(|index| index.entries);
     let differs = index.as_ref().is_some_and(|index| *index != found);
     let damage = plain.is_damaged.then(|| "a part of it cannot be decrypted".into()).or(damage);
     let Some(damage) = damage.or_else(|| differs.then(|| "it differs from its index".into())) else {

@@ -242,7 +242,7 @@ async fn blocks_of_missing_packs(job: &Job) -> Result<(Table, Vec<String>)> {
     let missing = pack::list_with_missing(&job.bucket).await?.1;
     let mut blocks = Table::new(&job.scratch)?;
     for name in &missing {
-        for entry in catalog::read_index(job, name).await?.unwrap_or_default() {
+        for entry in catalog::read_index(job, name).await?.unwrap_or_default().entries {
             blocks.insert(&catalog::key(&entry.cid), Default::default())?;
         }
     }

@@ -54,7 +54,7 @@ pub(crate) async fn run(
     job.accept();
     job.expect_more(if is_search(order) { order.cids.len() as u64 } else { backup.summary().pins });
     report_choice(job, &survey, (backup, later), order).await?;
-    if order.backup.is_none() && !survey.is_ours && history.read().await?.last_finished(&history.place).is_some() {
+    if order.backup.is_none() && !survey.is_ours() && history.read().await?.last_finished(&history.place).is_some() {
         let advice = "see `ipfs-cluster-ctl backup ls`";
         job.note(format!("another cluster has taken this location over, and can have made this backup ({advice})"))
             .await;

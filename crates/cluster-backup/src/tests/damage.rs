@@ -398,3 +398,24 @@ async fn a_pack_whose_blocks_are_unknown_stays_next_to_damage_that_nobody_has_no
     world.faults.absent.lock().clear();
     assert_eq!(world.try_read_back().await, Ok(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_next_backup_replaces_an_encrypted_pack_that_has_lost_one_byte() {
+    for is_index_rebuilt in [false, true] {
+        let world = World::with(&[1, 2, 3]).encrypted();
+        world.create(1).await.unwrap();
+        if is_index_rebuilt {
+            for name in world.names(index::FOLDER).await {
+                world.bucket(0).delete(&name).await.unwrap();
+            }
+            world.create(1).await.unwrap();
+        }
+        for name in world.names(pack::FOLDER).await {
+            world.change(&name, |bytes| bytes.truncate(bytes.len() - 1)).await;
+        }
+
+        let backup = world.create(1).await.unwrap();
+
+        assert_eq!(backup.uploaded_bytes, world.blocks.borrow().values().map(|data| data.len() as u64).sum::<u64>());
+    }
+}

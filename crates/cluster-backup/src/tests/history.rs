@@ -180,7 +180,7 @@ async fn a_takeover_leaves_the_records_of_a_copy_of_the_location() {
 
     for (history, location) in [(&world.history(), &world), (&other, &copy)] {
         let survey = history.survey(&location.bucket(0)).await.unwrap();
-        assert_eq!((survey.is_ours, survey.vanished), (true, vec![]));
+        assert_eq!((survey.is_ours(), survey.vanished), (true, vec![]));
     }
 }
 

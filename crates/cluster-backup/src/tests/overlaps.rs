@@ -182,6 +182,24 @@ async fn of_two_clusters_that_begin_at_the_same_time_at_most_one_gets_the_locati
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_that_loses_the_race_for_a_location_and_is_killed_does_not_get_it() {
+    let mut finished = 0;
+    for (lead, life) in (0..80).step_by(5).flat_map(|lead| (5..120).step_by(10).map(move |life| (lead, life))) {
+        let world = World::with(&[1]);
+        let other = world.stranger();
+        // Its backup gets the later ID.
+        other.now.update(|now| now + 60);
+
+        let killed = after(lead, async { timeout(Duration::from_millis(life), other.create(10)).await });
+        if join(world.create(10), killed).await.0.is_ok() {
+            finished += 1;
+            other.create(1).await.expect_err(&format!("lead {lead}, killed after {life} ms"));
+        }
+    }
+    assert!(finished > 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_takeover_holds_against_a_backup_that_begins_at_the_same_time() {
     for lead in (0..80).step_by(5) {
         let world = World::with(&[1]);
