@@ -17,6 +17,7 @@ use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use serde::de::IgnoredAny;
+use std::collections::HashMap;
 use std::io;
 use std::pin::pin;
 use tokio::sync::mpsc;
@@ -106,14 +107,17 @@ impl IpfsHttp {
             futures::future::ready(!matches!(block, Ok(block) if dag::is_inline(&block.cid)))
         };
         let mut sample = Sample::default();
+        let mut awaited = HashMap::new();
         let blocks = stream::iter([first]).chain(blocks).filter(is_stored).map_err(cut);
         // Kubo skips a block that it has, even if that is damaged, or only its cache still lists it.
         let storable = |block: Block| async move { self.unless_corrupt(block.cid).await.map(|found| (block, found)) };
         let blocks = blocks.map_ok(storable).try_buffered(LOOKUPS_AT_ONCE).map_ok(|(block, found)| {
             sample.note(block.cid, !matches!(found, Stored::Missing));
+            awaited.extend(self.turns.current(&block.cid).map(|turn| (block.cid, turn)));
             block
         });
         self.put_all(&mut blocks.boxed().fuse()).await?;
+        awaited.values().for_each(|turn| turn.uploaded.notify_waiters());
         Ok(sample)
     }
 

@@ -295,7 +295,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        let pinned = self.pin_cid(pin, progress).await;
+        let pinned = self.fetch_and_pin(pin, progress).await;
         self.note_if_full(&pinned);
         match &pinned {
             Ok(()) => Box::pin(self.probe_with(pin)).await,

@@ -89,6 +89,19 @@ impl IpfsHttp {
         })
     }
 
+    /// Pins a CID whose blocks the daemon may have to fetch. After an upload of it, the request begins again.
+    pub(super) async fn fetch_and_pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
+        let turn = self.turns.of(pin.cid);
+        loop {
+            // A request that has ended needs no repetition.
+            tokio::select! {
+                biased;
+                pinned = self.pin_cid(pin, progress.clone()) => return pinned,
+                () = turn.uploaded.notified() => {}
+            }
+        }
+    }
+
     /// Pins a CID, if it is not pinned already as it should be.
     ///
     /// This always checks for an existing pin first, because pinning a CID again can lose the pin. Kubo 0.26 and later
@@ -99,7 +112,8 @@ impl IpfsHttp {
     /// A direct pin is safe if the CID must be pinned recursively: Kubo replaces it at the end of the walk. So it must
     /// not be removed before.
     pub(super) async fn pin_cid(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        let _turn = self.turns.take(pin.cid).await;
+        let turn = self.turns.of(pin.cid);
+        let _alone = turn.lock.lock().await;
         if self.damaged.contains(&pin.cid) {
             self.with_origins(pin, self.repair(pin)).await?;
         }

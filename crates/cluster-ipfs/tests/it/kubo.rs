@@ -94,6 +94,28 @@ async fn imported_blocks_are_found_under_their_own_cids() {
     }
 }
 
+/// The clock stands still, so the attempt has no timeout.
+#[tokio::test]
+async fn an_upload_ends_the_wait_of_a_pin_for_its_blocks() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (connector, mut blocks) = (connector_to(&kubo), crate::blocks::numbered(40, 100));
+    let root = dag::shard::node(&Vec::from_iter(blocks.iter().map(|block| *block.cid)));
+    let pin = Pin::new(Cid(root.cid), PinOptions::default());
+    blocks.push(cluster_component::ports::Block::verified(pin.cid, root.data));
+    let upload = async {
+        while !kubo.ask(&["bitswap", "wantlist"]).contains(&pin.cid.to_string()) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        store(&*connector, &blocks).await;
+        connector.pin_stored(&pin).await
+    };
+
+    let both = futures::future::join(connector.pin(&pin, None), upload);
+
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), both).await, Ok((Ok(()), Ok(()))));
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
+}
+
 #[tokio::test]
 async fn two_copies_that_are_damaged_in_different_blocks_both_heal() {
     let (Some(one), Some(two)) = (RealKubo::start("none"), RealKubo::start("none")) else { return };
