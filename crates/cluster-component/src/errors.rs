@@ -133,6 +133,12 @@ impl ConnectorError {
         matches!(self, Self::Blocked(_)) || self.refusal() == Some(RefusalCause::Blocked)
     }
 
+    /// Whether the embedded node or the daemon has no room for the content.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Full(_)) || self.refusal() == Some(RefusalCause::Full)
+    }
+
     /// Why the daemon has refused. `None`: this error is not an answer of a daemon.
     #[must_use]
     pub fn refusal(&self) -> Option<RefusalCause> {

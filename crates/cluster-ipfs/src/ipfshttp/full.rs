@@ -3,7 +3,6 @@
 use super::IpfsHttp;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
-use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, RepoStat};
 use futures::stream;
 use std::sync::atomic::Ordering;
@@ -14,7 +13,7 @@ const TRIED_BYTES: usize = 1 << 20;
 impl IpfsHttp {
     /// Call this with the result of each request that stores blocks.
     pub(super) fn note_if_full(&self, stored: &Result<(), ConnectorError>) {
-        if stored.as_ref().is_err_and(|error| error.refusal() == Some(RefusalCause::Full)) {
+        if stored.as_ref().is_err_and(ConnectorError::is_full) {
             self.is_full.store(true, Ordering::Relaxed);
         }
     }

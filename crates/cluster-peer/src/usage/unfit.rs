@@ -3,7 +3,6 @@
 
 use super::{Sizes, known};
 use cluster_component::errors::ConnectorError;
-use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, Pin};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -69,13 +68,10 @@ impl Sizes {
             Some(earlier) => new(self.check_retry(pin, earlier).await?.max(earlier.free_bytes)),
         };
         let fetched = attempt.await;
-        let is_full = |error: &ConnectorError| {
-            matches!(error, ConnectorError::Full(_)) || error.refusal() == Some(RefusalCause::Full)
-        };
         let mut unfit = self.unfit.0.lock();
         // A collection can have given this copy up meanwhile.
         let attempts = unfit.remove(&pin.cid).filter(|now| now.occasion == attempts.occasion).unwrap_or(attempts);
-        if fetched.as_ref().is_err_and(is_full) && unfit.len() < UNFIT_MAX {
+        if fetched.as_ref().is_err_and(ConnectorError::is_full) && unfit.len() < UNFIT_MAX {
             unfit.insert(pin.cid, attempts);
         }
         fetched
