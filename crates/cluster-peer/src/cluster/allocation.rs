@@ -93,8 +93,12 @@ impl MainCluster {
                 self.log_excluded_peers(&choice);
             }
             // A holder needs no room for its copy.
-            return chosen
-                .or_else(|error| self.planner.allocate(&choice.with_full(stored), pin, stored).or(Err(error)));
+            return match chosen {
+                Err(error) if !stored.is_empty() => {
+                    self.planner.allocate(&choice.with_full(stored), pin, stored).or(Err(error))
+                }
+                chosen => chosen,
+            };
         }
     }
 
