@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 pub use cluster_transport::Security;
@@ -44,6 +45,8 @@ pub struct Options {
     pub peers: Vec<Multiaddr>,
     /// The file of known peer addresses. It is read at the start, and written when the host stops.
     pub peerstore: Option<PathBuf>,
+    /// Whether that file must say that the cluster has users.
+    pub has_users: Arc<AtomicBool>,
     /// Whether to search for peers on the local network.
     pub mdns: bool,
     /// How many connections to keep.
@@ -84,6 +87,7 @@ impl Options {
             no_announce: Vec::new(),
             peers: Vec::new(),
             peerstore: None,
+            has_users: Arc::default(),
             mdns: false,
             connections: Connections::default(),
             resources: None,

@@ -47,6 +47,11 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
     }
     mounts::check_datastore(folder, &configuration.datastore.folder)?;
     let is_first = !has_run(configuration, folder);
+    if !exists(configuration, folder) && folder.had_users(&configuration.cluster.peerstore_file) {
+        folder
+            .note_users()
+            .map_err(|error| StoreError::Io(format!("cannot note that the cluster has users: {error}")))?;
+    }
     let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
     mounts::note_datastore(folder, &configuration.datastore.folder);
     if is_first {
@@ -64,11 +69,16 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
     Ok(store)
 }
 
+/// Whether the folder has a datastore. An empty mount point is none.
+#[must_use]
+pub fn exists(configuration: &Configuration, folder: &Folder) -> bool {
+    mounts::has_files(&folder.path().join(&configuration.datastore.folder))
+}
+
 /// Whether a peer has used this folder before, with any program.
 fn has_run(configuration: &Configuration, folder: &Folder) -> bool {
-    let store = folder.path().join(&configuration.datastore.folder);
-    mounts::has_files(&store)
-        || mounts::is_gone(folder, &store)
+    exists(configuration, folder)
+        || mounts::is_gone(folder, &folder.path().join(&configuration.datastore.folder))
         || left_by_the_reference(configuration, folder).is_some()
         || folder.embedded().exists()
         || cluster_component::pins_lost::is_in(folder.path())
@@ -86,7 +96,7 @@ fn begin_rebuild(store: &dyn Datastore, table: Table) -> Result<(), StoreError> 
 /// Returns the folder in which the reference left its pinset, if this peer does not have its own datastore yet.
 /// Followers do not count, because they get the pinset from their cluster.
 fn left_by_the_reference(configuration: &Configuration, folder: &Folder) -> Option<PathBuf> {
-    if configuration.cluster.follower_mode || folder.path().join(&configuration.datastore.folder).exists() {
+    if configuration.cluster.follower_mode || exists(configuration, folder) {
         return None;
     }
     let stores: &[&str] = if configuration.raft.is_some() { &["raft"] } else { &OTHER_STORES };

@@ -66,6 +66,17 @@ impl Folder {
         text.lines().filter_map(|line| line.trim().parse().ok()).collect()
     }
 
+    /// Whether the peer that wrote the file of peer addresses knew of users. So they are known after a restore of the settings alone.
+    pub(crate) fn had_users(&self, file: &str) -> bool {
+        let text = read_text_file(self.peerstore(file)).unwrap_or_default();
+        text.lines().any(|line| line.trim() == cluster_net::HAS_USERS_LINE)
+    }
+
+    /// Makes the ports of the peer need a login from its next start on.
+    pub(crate) fn note_users(&self) -> io::Result<()> {
+        self.write_private(&self.0.join(cluster_http::access::USERS_MARK), "")
+    }
+
     /// Replaces the file of peer addresses. Returns the path of the file.
     ///
     /// # Errors

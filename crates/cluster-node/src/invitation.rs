@@ -5,7 +5,6 @@ use crate::config::{Configuration, RaftConfig, Secret};
 use crate::folder::Folder;
 use cluster_component::config::Document;
 use cluster_component::rpc::{Accounts, Cluster, Rpc, Target};
-use cluster_http::access::USERS_MARK;
 use cluster_transport::{Reception, VisitError};
 use cluster_types::{Multiaddr, PeerId};
 use futures::future::BoxFuture;
@@ -62,7 +61,7 @@ impl Membership {
     /// # Errors
     /// When the folder cannot be written.
     pub fn close_ports(&self, folder: &Folder) -> std::io::Result<()> {
-        if self.has_users { folder.write_private(&folder.path().join(USERS_MARK), "") } else { Ok(()) }
+        if self.has_users { folder.note_users() } else { Ok(()) }
     }
 
     /// Makes an existing peer trust those that the member trusts, and everybody only if that does. It would pass on the changes

@@ -49,6 +49,7 @@ use cluster_webhooks::Webhooks;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// What several components need.
 pub(crate) struct Base {
@@ -67,6 +68,8 @@ pub(crate) struct Base {
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) settings: Settings,
+    /// Whether the cluster is known to have users. The APIs set it, and the host writes it into the peerstore.
+    pub(crate) has_users: Arc<AtomicBool>,
     /// The scope in which the components will run.
     pub(crate) tasks: TaskScope,
 }
@@ -124,7 +127,23 @@ impl Base {
         let tasks = TaskScope::new(Arc::new(TokioSpawn::current()));
         let mut settings = Settings::default();
         inspect::each(&mut settings);
-        Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics, settings, tasks })
+        let has_users = options.has_users;
+        Ok(Self {
+            me,
+            rpc,
+            clock,
+            store,
+            engine,
+            host,
+            exchange,
+            streams,
+            tracer,
+            traces,
+            metrics,
+            settings,
+            has_users,
+            tasks,
+        })
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Users {
     /// Held from reading records until their change is written.
     pub(super) changing: tokio::sync::Mutex<()>,
     mark: PathBuf,
-    exist: AtomicBool,
+    exist: Arc<AtomicBool>,
     /// Until when this peer relies on there being none.
     none_until: Mutex<Duration>,
     /// Where it stands with the members, and until when it relies on that.
@@ -75,17 +75,24 @@ impl Component for Users {
 }
 
 impl Users {
-    /// The users as the peer in this folder knows them, which joins these `members`.
+    /// The users as the peer in this folder knows them, which joins these `members`. It keeps [`exist`](Self::exist) in the given flag.
     #[must_use]
-    pub fn new(rpc: Rpc, clock: Arc<dyn Clock>, folder: &Path, members: Vec<Multiaddr>) -> Self {
+    pub fn new(
+        rpc: Rpc,
+        clock: Arc<dyn Clock>,
+        folder: &Path,
+        members: Vec<Multiaddr>,
+        exist: Arc<AtomicBool>,
+    ) -> Self {
         let mark = folder.join(USERS_MARK);
+        exist.store(mark.exists(), Ordering::Relaxed);
         let (hashing, changing, none_until, has_asked, passwords) = Default::default();
         Self {
             rpc,
             clock,
             hashing,
             changing,
-            exist: mark.exists().into(),
+            exist,
             mark,
             none_until,
             standing: Mutex::default(),

@@ -6,49 +6,66 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 use tokio::task::JoinHandle;
 
 /// The largest file that is written or read, in bytes: enough for some 4,096 peers with all their addresses.
 const BYTES_MAX: u64 = 16 << 20;
 
+/// The last line of the file in a cluster with users. The reference skips lines that are no addresses.
+pub const HAS_USERS_LINE: &str = "# has-users";
+
 /// The file, which follows the address book while the peer runs.
 pub(crate) struct Peerstore {
     path: PathBuf,
-    /// What was written last.
-    written: Vec<(PeerId, Vec<Multiaddr>)>,
+    has_users: Arc<AtomicBool>,
+    written: Content,
     writing: Option<JoinHandle<()>>,
 }
 
+#[derive(Clone, Default, PartialEq)]
+struct Content {
+    peers: Vec<(PeerId, Vec<Multiaddr>)>,
+    has_users: bool,
+}
+
 impl Peerstore {
-    pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, written: Vec::new(), writing: None }
+    pub(crate) fn new(path: PathBuf, has_users: Arc<AtomicBool>) -> Self {
+        Self { path, has_users, written: Content::default(), writing: None }
     }
 
-    /// Replaces the file in the background if these peers are not what was written last. If it is still being written,
-    /// nothing happens, and the next call catches up.
+    /// Replaces the file in the background if it would change. If it is still being written, nothing happens, and the next call
+    /// catches up.
     pub(crate) fn keep(&mut self, peers: Vec<(PeerId, Vec<Multiaddr>)>) {
-        if peers == self.written || self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
+        let content = self.content(peers);
+        if content == self.written || self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
             return;
         }
-        self.written.clone_from(&peers);
+        self.written.clone_from(&content);
         let path = self.path.clone();
-        self.writing = Some(tokio::task::spawn_blocking(move || write_or_warn(&path, &peers)));
+        self.writing = Some(tokio::task::spawn_blocking(move || write_or_warn(&path, &content)));
     }
 
     /// Replaces the file for the last time.
     pub(crate) async fn finish(self, peers: Vec<(PeerId, Vec<Multiaddr>)>) {
+        let content = self.content(peers);
         if let Some(writing) = self.writing {
             let _panic_was_reported = writing.await;
         }
-        if peers != self.written {
-            cluster_component::tasks::blocking(|| write_or_warn(&self.path, &peers));
+        if content != self.written {
+            cluster_component::tasks::blocking(|| write_or_warn(&self.path, &content));
         }
+    }
+
+    fn content(&self, peers: Vec<(PeerId, Vec<Multiaddr>)>) -> Content {
+        Content { peers, has_users: self.has_users.load(Ordering::Relaxed) }
     }
 }
 
-fn write_or_warn(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)]) {
-    if let Err(error) = write(path, peers) {
+fn write_or_warn(path: &Path, content: &Content) {
+    if let Err(error) = write(path, &content.peers, content.has_users) {
         tracing::warn!(file = %path.display(), %error, "cannot write the peerstore file");
     }
 }
@@ -92,17 +109,19 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
 ///
 /// # Errors
 /// When it cannot be written.
-fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)]) -> io::Result<()> {
+fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)], has_users: bool) -> io::Result<()> {
     let lines = peers.iter().flat_map(|(peer, addresses)| {
         worth_keeping(addresses).map(move |address| format!("{}\n", address.clone().with(Protocol::P2p(*peer))))
     });
+    let last = if has_users { format!("{HAS_USERS_LINE}\n") } else { String::new() };
     let mut text = String::new();
     for line in lines {
-        if (text.len() + line.len()) as u64 > BYTES_MAX {
+        if (text.len() + line.len() + last.len()) as u64 > BYTES_MAX {
             break;
         }
         text.push_str(&line);
     }
+    text.push_str(&last);
     file::replace(path, text.as_bytes(), SHARED)
 }
 
@@ -131,7 +150,7 @@ mod tests {
         let relayed = parse(&format!("/dns4/example.org/tcp/1/p2p/{two}/p2p-circuit"));
         let given = [(two, named), (one, vec![parse("/ip4/1.2.3.4/tcp/2"), parse("/ip4/1.2.3.4/tcp/3/ws"), relayed])];
 
-        write(&path, &given).expect("written");
+        write(&path, &given, true).expect("written");
         let now = Instant::now();
         let mut book = Book::default();
         read(&path, &mut book, now).expect("read");
@@ -160,7 +179,7 @@ mod tests {
         let now = Instant::now();
         let long = parse(&format!("/dns4/{}/tcp/1", "x".repeat(1 << 20)));
 
-        write(&path, &[(peer, vec![long.clone(); 20])]).expect("written");
+        write(&path, &[(peer, vec![long.clone(); 20])], true).expect("written");
         let mut book = Book::default();
         read(&path, &mut book, now).expect("read");
         assert_eq!(book.addresses(&peer, now), [long]);
@@ -172,33 +191,33 @@ mod tests {
     }
 
     proptest! {
-            #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(ProptestConfig::with_cases(32))]
 
-            #[test]
-            fn any_book_round_trips_and_any_text_is_accepted(
-                peers in proptest::collection::vec(proptest::collection::btree_set(any::<(u32, u16)>(), 1..4), 0..5),
-                text in "(/|/ip4/1[.]2[.]3[.]4/tcp/[0-9]{1,6}|/p2p/Qm[A-Za-z0-9]{0,44}|\\PC|\n){0,12}",
-            ) {
-                let temp = tempfile::tempdir().expect("temp folder");
-                let path = temp.path().join("peerstore");
-                let address = |(ip, port): &(u32, u16)| parse(&format!("/ip4/{}/tcp/{port}", std::net::Ipv4Addr::from(*ip)));
-                let given: Vec<(PeerId, Vec<Multiaddr>)> =
-                    peers.iter().map(|all| (PeerId::random(), all.iter().map(address).collect())).collect();
-                write(&path, &given).expect("written");
-                let now = Instant::now();
-    let mut book = Book::default();
-                read(&path, &mut book, now).expect("read");
-                let sorted = |peers: Vec<(PeerId, Vec<Multiaddr>)>| {
-                    let sort = |(peer, mut addresses): (PeerId, Vec<Multiaddr>)| {
-                        addresses.sort();
-                        (peer, addresses)
-                    };
-                    peers.into_iter().map(sort).collect::<Vec<_>>()
+        #[test]
+        fn any_book_round_trips_and_any_text_is_accepted(
+            peers in proptest::collection::vec(proptest::collection::btree_set(any::<(u32, u16)>(), 1..4), 0..5),
+            text in "(/|/ip4/1[.]2[.]3[.]4/tcp/[0-9]{1,6}|/p2p/Qm[A-Za-z0-9]{0,44}|\\PC|\n){0,12}",
+        ) {
+            let temp = tempfile::tempdir().expect("temp folder");
+            let path = temp.path().join("peerstore");
+            let address = |(ip, port): &(u32, u16)| parse(&format!("/ip4/{}/tcp/{port}", std::net::Ipv4Addr::from(*ip)));
+            let given: Vec<(PeerId, Vec<Multiaddr>)> =
+                peers.iter().map(|all| (PeerId::random(), all.iter().map(address).collect())).collect();
+            write(&path, &given, false).expect("written");
+            let now = Instant::now();
+            let mut book = Book::default();
+            read(&path, &mut book, now).expect("read");
+            let sorted = |peers: Vec<(PeerId, Vec<Multiaddr>)>| {
+                let sort = |(peer, mut addresses): (PeerId, Vec<Multiaddr>)| {
+                    addresses.sort();
+                    (peer, addresses)
                 };
-                prop_assert_eq!(sorted(book.by_priority(now)), sorted(given));
+                peers.into_iter().map(sort).collect::<Vec<_>>()
+            };
+            prop_assert_eq!(sorted(book.by_priority(now)), sorted(given));
 
-                std::fs::write(&path, text).expect("written");
-                read(&path, &mut Book::default(), now).expect("invalid lines are skipped");
-            }
+            std::fs::write(&path, text).expect("written");
+            read(&path, &mut Book::default(), now).expect("invalid lines are skipped");
         }
+    }
 }

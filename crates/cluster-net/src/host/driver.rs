@@ -89,7 +89,7 @@ impl Driver {
             served,
             dials: Dials::default(),
             mdns,
-            peerstore: options.peerstore.clone().map(Peerstore::new),
+            peerstore: options.peerstore.clone().map(|path| Peerstore::new(path, Arc::clone(&options.has_users))),
             connections: options.connections,
             standing: BTreeMap::new(),
             gather_soon: false,
@@ -129,14 +129,12 @@ impl Driver {
                     self.shared.rates.look(Instant::now());
                     self.trim();
                     self.publish_links(false);
+                    self.keep_addresses();
                     if std::mem::take(&mut self.gather_soon) {
                         self.gather();
                     }
                 }
-                _ = gather.tick() => {
-                    self.gather();
-                    self.keep_addresses();
-                }
+                _ = gather.tick() => self.gather(),
                 found = self.mdns.found() => self.on_found(found),
                 event = self.swarm.select_next_some() => self.on_event(event, &tasks),
             }

@@ -4,7 +4,7 @@
 use super::MainCluster;
 use super::tenant::TenantView;
 use async_trait::async_trait;
-use cluster_component::component::{Accounts, Leadership, Pins};
+use cluster_component::component::{Accounts, Pins};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts as AccountsRpc, Target};
@@ -25,7 +25,7 @@ use std::time::Duration;
 /// How long a request waits for other peers. A change usually reaches them within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-const USERS_UNKNOWN: &str = "this peer has no pins, and reaches none of the peers that it knows, which can have users: start one of \
+const USERS_UNKNOWN: &str = "this peer began without pins, and reaches none of the peers that it knows, which can have users: start one of \
                              them, or remove those that are gone with `ipfs-cluster-ctl peers rm`";
 
 #[async_trait]
@@ -82,12 +82,7 @@ impl Accounts for MainCluster {
         let mut known = network.remembered();
         known.retain(|peer| !self.parts.consensus.has_left(peer));
         let is_cut_off = !known.is_empty() && !known.iter().any(|peer| connected.contains(peer));
-        // With a leader, a change needs the members anyway.
-        let is_merged = self.parts.consensus.leadership() == Leadership::EveryPeer;
-        match is_cut_off && is_merged && blocking(|| self.state.is_empty())? {
-            true => Err(ClusterError::NotReady(USERS_UNKNOWN)),
-            false => Ok(()),
-        }
+        if is_cut_off && self.awaits_first_pinset() { Err(ClusterError::NotReady(USERS_UNKNOWN)) } else { Ok(()) }
     }
 
     async fn await_changes(&self) {

@@ -80,10 +80,18 @@ impl MainCluster {
         in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
     }
 
+    /// Whether this crdt peer began without pins, and has no proof yet that it has those of its cluster.
+    pub(super) fn awaits_first_pinset(&self) -> bool {
+        self.awaited.lock().is_some()
+    }
+
     /// Fails if the pins here can be any small part of the pinset, so that nothing can be said about all of it.
     pub(super) fn check_first_pinset(&self) -> Result<(), ClusterError> {
-        let is_awaited = self.awaited.lock().is_some();
-        if is_awaited && self.lacks_pinset() { Err(ClusterError::NotReady(LACKS_PINSET)) } else { Ok(()) }
+        if self.awaits_first_pinset() && self.lacks_pinset() {
+            Err(ClusterError::NotReady(LACKS_PINSET))
+        } else {
+            Ok(())
+        }
     }
 
     /// Fails while this peer has no pins, and reaches none of the members that can have some.

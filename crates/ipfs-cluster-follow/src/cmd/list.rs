@@ -53,7 +53,7 @@ fn print_line(status: &str, cid: &str, rest: &str) {
 /// datastore does not depend on it.
 fn offline(follower: &Follower) -> Result<(), Failure> {
     let configuration = follower.configuration().unwrap_or_else(|_| Configuration::new());
-    if !follower.folder().path().join(&configuration.datastore.folder).exists() {
+    if !cluster_node::datastore::exists(&configuration, follower.folder()) {
         return Ok(());
     }
     let state = Offline::open(&configuration, follower.folder()).doing("error obtaining the pinset")?;

@@ -84,7 +84,7 @@ pub(super) fn as_existing_peer(
     let saved = Configuration::saved_secret(folder).unwrap_or_else(|| in_effect.cluster.secret.clone());
     let (me, known) = (daemon::load_identity(folder)?.id(), folder.peers_in(&in_effect.cluster.peerstore_file));
     let is_known = peer_id_of(address).map_or(!known.is_empty(), |peer| peer == me || known.contains(&peer));
-    let has_state = folder.path().join(&in_effect.datastore.folder).exists() || peer_id_of(address) == Some(me);
+    let has_state = cluster_node::datastore::exists(&in_effect, folder) || peer_id_of(address) == Some(me);
     if is_known && has_state && in_effect.cluster.secret == saved {
         return Ok(());
     }

@@ -130,26 +130,66 @@ fn keep_only_settings(host: &Host) {
     }
 }
 
+fn until_peerstore_has(host: &Host, part: &str) {
+    eventually(|| {
+        let text = std::fs::read_to_string(host.service_json().with_file_name("peerstore")).unwrap_or_default();
+        if text.contains(part) { Ok(()) } else { Err(text) }
+    });
+}
+
+fn until_refused(host: &Host, args: &[&str], reason: &str) {
+    eventually(|| {
+        let run = host.run(ctl(), args);
+        assert_ne!(run.code, 0, "{args:?}");
+        let text = format!("{run:?}");
+        if text.contains(reason) { Ok(()) } else { Err(text) }
+    });
+}
+
+const ADD_ADMIN: &[&str] = &["user", "add", "eve", "--role", "admin"];
+
 #[test]
-fn proc_a_member_that_is_restored_while_the_others_are_down_gets_no_admin_of_its_own() {
+fn proc_a_member_that_is_restored_while_the_others_are_down_is_closed() {
     let Some(machines) = Machines::new() else { return };
     let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
     let (admin, founder) = Admin::found(&first, "crdt");
     let joined = start(&second, &admin.ok(&first, "peers invite")).until_up();
     admin.until_ok(&second, "health");
     let command = founder.invitation();
+    for host in [&first, &second] {
+        ["/p2p/", "has-users"].iter().for_each(|part| until_peerstore_has(host, part));
+    }
     drop((joined, founder));
-    keep_only_settings(&second);
+    [&first, &second].into_iter().for_each(keep_only_settings);
 
     second.start(service(), &Vec::from_iter(command.iter().map(String::as_str)), "").failure();
 
-    let _daemon = second.start(service(), &["daemon"], "");
-    eventually(|| {
-        let run = second.run(ctl(), &["user", "add", "eve", "--role", "admin"]);
-        assert_ne!(run.code, 0);
-        let text = format!("{run:?}");
-        if text.contains("which can have users") { Ok(()) } else { Err(text) }
-    });
+    for host in [&first, &second] {
+        let _daemon = host.start(service(), &["daemon"], "");
+        [&["pin", "ls"], ADD_ADMIN].iter().for_each(|args| until_refused(host, args, "unauthorized"));
+    }
+}
+
+#[test]
+fn proc_a_new_peer_that_has_reached_no_member_gets_no_admin_of_its_own_also_with_pins() {
+    let Some(machines) = Machines::new() else { return };
+    let host = Host::new(&machines, 1);
+    let member = format!("/ip4/127.0.0.1/tcp/1/p2p/{}", cluster_types::PeerId::random());
+    let daemon = host.start(service(), &["up"], "").until_up();
+    drop(daemon);
+    keep_only_settings(&host);
+    std::fs::write(host.service_json().with_file_name("peerstore"), member).expect("written");
+
+    for number in 0..2 {
+        let _daemon = host.start(service(), &["daemon"], "");
+        let cid = crate::pins::cid(number).to_string();
+        eventually(|| match host.run(ctl(), &["pin", "add", "--no-status", &cid]) {
+            run if run.code == 0 => Ok(()),
+            run => Err(format!("{run:?}")),
+        });
+
+        until_refused(&host, ADD_ADMIN, "which can have users");
+    }
 }
 
 #[test]
@@ -159,10 +199,7 @@ fn proc_a_member_that_has_only_its_settings_left_is_closed_until_it_joins_again(
     let (admin, founder) = Admin::found(&first, "crdt");
     let _second = start(&second, &admin.ok(&first, "peers invite")).until_up();
     admin.until_ok(&second, "health");
-    let folder = first.service_json().parent().expect("a folder").to_owned();
-    eventually(|| {
-        std::fs::read(folder.join("peerstore")).ok().filter(|text| !text.is_empty()).ok_or("no peers".into())
-    });
+    until_peerstore_has(&first, "/p2p/");
     drop(founder);
     keep_only_settings(&first);
 
