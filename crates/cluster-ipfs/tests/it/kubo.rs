@@ -99,7 +99,8 @@ async fn imported_blocks_are_found_under_their_own_cids() {
 async fn an_upload_ends_the_wait_of_a_pin_for_its_blocks() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let (connector, mut blocks) = (connector_to(&kubo), crate::blocks::numbered(40, 100));
-    let root = dag::shard::node(&Vec::from_iter(blocks.iter().map(|block| *block.cid)));
+    let root =
+        dag::shard::node(&Vec::from_iter(blocks.iter().map(|block| cid::Cid::new_v1(dag::RAW, *block.cid.hash()))));
     let pin = Pin::new(Cid(root.cid), PinOptions::default());
     blocks.push(cluster_component::ports::Block::verified(pin.cid, root.data));
     let upload = async {
