@@ -159,6 +159,11 @@ fn proc_a_backup_of_version_2_is_restored_and_continued() {
     restore_and_continue("2-backup");
 }
 
+#[test]
+fn proc_a_backup_with_indexes_of_version_2_is_restored_and_continued() {
+    restore_and_continue("2-backup-index-2");
+}
+
 pub(super) fn unpacked(name: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     let archive =
