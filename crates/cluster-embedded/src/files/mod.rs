@@ -156,7 +156,7 @@ impl Node {
         let change = async |root: Cid| {
             stored(saved).await?.ok_or_else(|| invalid("the block of its root is missing"))?;
             let entry = self.entry_of(saved).await?;
-            self.note_partial().await?;
+            self.blocking(move |node| node.note_link(root, saved)).await?;
             match stored(root).await? {
                 Some(block) if root == saved || decoded(&block)?.0.links.is_empty() => Ok(saved),
                 Some(_) => link(root, &path, entry).await,
@@ -210,7 +210,7 @@ impl Node {
             }
             Edit::Link { cid, parents, force } => {
                 let entry = self.entry_of(cid).await?;
-                self.note_partial().await?;
+                self.blocking(move |node| node.note_link(root, cid)).await?;
                 let way = Way::to(self, root, path, parents.then_some(&|naming| naming)).await?;
                 if way.found.is_some() && (!force || way.is_directory().await?) {
                     return Err(exists());
@@ -250,11 +250,6 @@ impl Node {
                 way.set(Some(directory.store(self).await?)).await
             }
         }
-    }
-
-    async fn note_partial(self: &Arc<Self>) -> Result<(), ConnectorError> {
-        self.blocking(|node| damage::note_partial(&node.own.folder).map_err(|error| BlockError::Io(error.to_string())))
-            .await
     }
 
     async fn moved(self: &Arc<Self>, root: Cid, from: &[String], mut to: Vec<String>) -> Result<Cid, ConnectorError> {

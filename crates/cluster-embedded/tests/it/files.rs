@@ -165,3 +165,36 @@ async fn lost_files_stop_collections_also_with_a_new_index_until_they_are_remove
     files.edit(Vec::new(), Edit::Remove { recursive: true }).await.expect("given up");
     again.node.repo_gc().await.expect("collected");
 }
+
+#[tokio::test]
+async fn no_link_and_no_new_index_hides_a_loss_in_the_files() {
+    let link = async |made: &Made, name: &str, seed, is_whole: bool| {
+        let (cid, blocks) = file(&bytes(seed, 600_000));
+        put(&made.node, &Vec::from_iter(blocks.iter().filter(|block| is_whole || block.cid == cid).cloned())).await;
+        let files = made.node.content().node().expect("a node");
+        files.edit(vec![name.into()], Edit::Link { cid, parents: false, force: false }).await.expect("linked");
+        blocks.into_iter().find(|block| block.cid == cid).expect("its root")
+    };
+    let problems = async |made: &Made| Arc::clone(&made.node).check_pass().expect("a pass").verify_unpinned(None).await;
+    for (is_whole_before, is_whole_after) in [(true, true), (true, false), (false, true)] {
+        let made = node();
+        let lost = link(&made, "lost", 1, true).await;
+        link(&made, "before", 2, is_whole_before).await;
+        assert_eq!(problems(&made).await, [""; 0]);
+        flip(&made, &lost);
+        problems(&made).await;
+        drop(made.node);
+        let again = reopen(made.folder, MemoryStore::new());
+        let _if_any = std::fs::remove_file(again.folder.path().join("pins-lost"));
+
+        link(&again, "after", 3, is_whole_after).await;
+
+        let case = (is_whole_before, is_whole_after);
+        assert!(problems(&again).await.concat().contains(&lost.cid.to_string()), "{case:?}");
+        again.node.repo_gc().await.expect_err("refused");
+        let files = again.node.content().node().expect("a node");
+        files.edit(vec!["lost".into()], Edit::Remove { recursive: true }).await.expect("given up");
+        again.node.repo_gc().await.expect("collected");
+        assert_eq!(problems(&again).await, [""; 0], "{case:?}");
+    }
+}
