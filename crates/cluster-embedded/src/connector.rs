@@ -597,9 +597,7 @@ impl IpfsConnector for Embedded {
     }
 
     fn imported(&self) -> Vec<IpfsPin> {
-        let status =
-            |depth: Option<u32>| if depth.is_none() { IpfsPinStatus::Recursive } else { IpfsPinStatus::Direct };
-        self.node.own.imports.all().into_iter().map(|(cid, depth)| IpfsPin { cid, status: status(depth) }).collect()
+        self.node.own.imports.all().into_iter().map(|(cid, extent)| IpfsPin { cid, status: extent.status() }).collect()
     }
 
     async fn end_import(&self, cid: &Cid) -> Result<(), ConnectorError> {

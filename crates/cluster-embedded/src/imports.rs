@@ -1,8 +1,8 @@
 //! The roots of `embedded import`, until a request of the pinset takes their place or the operator unpins them. A pin row
 //! cannot keep them: it is lost with the datastore, and follows any pin of the same CID, such as a tenant's or a direct one.
 //!
-//! The file has a line for each change: `r SECONDS CID` (recursive) or `d SECONDS CID` (direct) with the Unix time of the import, or
-//! `- CID` (ended). The letter is a capital once the import is [settled](Import::is_settled). Other lines are the remains of an interrupted write.
+//! The file has a line for each change: `r SECONDS CID` (recursive), `d SECONDS CID` (direct) or `s SECONDS CID` (a shard) with the Unix
+//! time of the import, or `- CID` (ended). The letter is a capital once the import is [settled](Import::is_settled). Other lines are the remains of an interrupted write.
 
 use crate::node::Node;
 use crate::store::{BlockError, Root};
@@ -11,7 +11,7 @@ use cluster_component::component::StateRead;
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::ports::sleep;
 use cluster_component::tasks::lock_blocking;
-use cluster_types::{Cid, Owner, Pin, PinType, Timestamp};
+use cluster_types::{Cid, IpfsPinStatus, Owner, Pin, PinType, Timestamp};
 use dag::check::Checked;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -27,9 +27,17 @@ const NAME: &str = "imported";
 /// The pauses while a member is away.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
+/// How much of the DAG below a root an import includes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Extent {
+    Direct,
+    Shard,
+    Recursive,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Import {
-    is_recursive: bool,
+    extent: Extent,
     /// Unix seconds, as the pinset rounds its times.
     at: i64,
     /// Whether no request is left that has existed at the import. One that returns from the trash or a backup only looks so.
@@ -63,18 +71,13 @@ impl Imports {
         Ok(Self { path, roots: Mutex::new(roots), has_caught_up: AtomicBool::new(false), damage: Mutex::default() })
     }
 
-    /// Adds roots, each with whether it is recursive. That is durable after [`sync`](Self::sync). No peer runs then, so the
-    /// time is that of the system.
-    pub(crate) fn add(&self, added: &[(Cid, bool)]) -> Result<(), BlockError> {
+    /// Adds roots. That is durable after [`sync`](Self::sync). No peer runs then, so the time is that of the system.
+    pub(crate) fn add(&self, added: &[(Cid, Extent)]) -> Result<(), BlockError> {
         let at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() as i64);
         let mut roots = self.roots.lock();
-        let is_new =
-            |(cid, is_recursive): &&(Cid, bool)| roots.get(cid).is_none_or(|it| *is_recursive && !it.is_recursive);
+        let is_new = |(cid, extent): &&(Cid, Extent)| roots.get(cid).is_none_or(|it| *extent > it.extent);
         let added = Vec::from_iter(
-            added
-                .iter()
-                .filter(is_new)
-                .map(|&(cid, is_recursive)| (cid, Import { is_recursive, at, is_settled: false })),
+            added.iter().filter(is_new).map(|&(cid, extent)| (cid, Import { extent, at, is_settled: false })),
         );
         if !added.is_empty() {
             self.append(&lines(added.iter().map(|(cid, import)| (*cid, Some(*import)))))?;
@@ -122,19 +125,17 @@ impl Imports {
         lock_blocking(&self.roots).contains_key(cid)
     }
 
-    /// All roots, each with how many levels of links it includes. `None`: all.
-    pub(crate) fn all(&self) -> Vec<(Cid, Option<u32>)> {
-        let roots = lock_blocking(&self.roots);
-        roots.iter().map(|(cid, import)| (*cid, (!import.is_recursive).then_some(0))).collect()
+    pub(crate) fn all(&self) -> Vec<(Cid, Extent)> {
+        lock_blocking(&self.roots).iter().map(|(cid, import)| (*cid, import.extent)).collect()
     }
 
     /// What a collection must keep. A root that has ended does not return after that.
     pub(crate) fn to_keep(&self) -> Result<impl Iterator<Item = Root>, BlockError> {
         let all = self.all();
         self.sync()?;
-        Ok(all
-            .into_iter()
-            .map(|(cid, depth)| if depth.is_none() { Root::Pinned(*cid, None) } else { Root::Single(*cid) }))
+        Ok(all.into_iter().map(|(cid, extent)| {
+            if extent == Extent::Direct { Root::Single(*cid) } else { Root::Pinned(*cid, extent.depth()) }
+        }))
     }
 
     /// `damages` is how often the store has noticed damage by now.
@@ -162,11 +163,50 @@ impl Imports {
     }
 }
 
+impl Extent {
+    pub(crate) fn of(status: IpfsPinStatus) -> Self {
+        match status {
+            IpfsPinStatus::Direct => Self::Direct,
+            IpfsPinStatus::Indirect => Self::Shard,
+            _ => Self::Recursive,
+        }
+    }
+
+    pub(crate) fn status(self) -> IpfsPinStatus {
+        match self {
+            Self::Direct => IpfsPinStatus::Direct,
+            Self::Shard => IpfsPinStatus::Indirect,
+            Self::Recursive => IpfsPinStatus::Recursive,
+        }
+    }
+
+    /// How many levels of links it includes. `None`: all.
+    pub(crate) fn depth(self) -> Option<u32> {
+        match self {
+            Self::Direct => Some(0),
+            Self::Shard => Some(1),
+            Self::Recursive => None,
+        }
+    }
+
+    fn letter(self) -> &'static str {
+        match self {
+            Self::Direct => "d",
+            Self::Shard => "s",
+            Self::Recursive => "r",
+        }
+    }
+}
+
 impl Import {
     /// Whether a request takes its place: the shared one, or any for which the import has only supplied the content. One from
     /// before the import can have been removed while the peer was stopped.
     fn is_replaced_by(self, (owner, request): (&Owner, &Pin), has_caught_up: bool, now: Timestamp) -> bool {
-        let covers = !self.is_recursive || request.max_depth < 0 && request.kind == PinType::Data;
+        let covers = match self.extent {
+            Extent::Direct => true,
+            Extent::Shard => request.max_depth != 0,
+            Extent::Recursive => request.max_depth < 0 && request.kind == PinType::Data,
+        };
         let made_at = request.timestamp.unix_secs();
         let counts = if *owner == Owner::SHARED {
             // Both can be from one second. If it is settled, the request has come later.
@@ -185,7 +225,7 @@ impl Node {
             return self.hand_over_imports([cid]);
         }
         let Some(import) = self.own.imports.roots.lock().get(&cid).copied() else { return Ok(()) };
-        if self.first_missing(cid, (!import.is_recursive).then_some(0), None)?.is_some() {
+        if self.first_missing(cid, import.extent.depth(), None)?.is_some() {
             self.own.reports.add(cid);
         }
         Ok(())
@@ -233,8 +273,8 @@ impl Node {
         let is_due = |cid: &Cid| last != damages || lacking.binary_search(cid).is_ok();
         let checked = Checked::default();
         let mut damaged = Vec::new();
-        for (cid, depth) in imports.all().into_iter().filter(|(cid, _)| is_due(cid)) {
-            damaged.extend(self.first_missing(cid, depth, Some(checked.clone()))?.map(|_| cid));
+        for (cid, extent) in imports.all().into_iter().filter(|(cid, _)| is_due(cid)) {
+            damaged.extend(self.first_missing(cid, extent.depth(), Some(checked.clone()))?.map(|_| cid));
         }
         *imports.damage.lock() = (damages, damaged);
         Ok(())
@@ -246,10 +286,10 @@ fn read(bytes: &[u8]) -> BTreeMap<Cid, Import> {
     for line in String::from_utf8_lossy(bytes).lines() {
         let Some((words, Ok(cid))) = line.rsplit_once(' ').map(|(words, cid)| (words, cid.parse())) else { continue };
         match words.split_once(' ').map(|(kind, at)| (kind, at.parse())) {
-            Some((kind @ ("r" | "d" | "R" | "D"), Ok(at))) => {
-                let import =
-                    Import { is_recursive: matches!(kind, "r" | "R"), at, is_settled: matches!(kind, "R" | "D") };
-                roots.insert(cid, import);
+            Some((kind, Ok(at))) => {
+                let mut all = [Extent::Direct, Extent::Shard, Extent::Recursive].into_iter();
+                let Some(extent) = all.find(|extent| extent.letter().eq_ignore_ascii_case(kind)) else { continue };
+                roots.insert(cid, Import { extent, at, is_settled: kind != extent.letter() });
             }
             None if words == "-" => _ = roots.remove(&cid),
             _ => {}
@@ -260,9 +300,9 @@ fn read(bytes: &[u8]) -> BTreeMap<Cid, Import> {
 
 fn lines(changes: impl Iterator<Item = (Cid, Option<Import>)>) -> String {
     let line = |(cid, import)| match import {
-        Some(Import { is_recursive, at, is_settled }) => {
-            let kind = if is_recursive { 'r' } else { 'd' };
-            format!("{} {at} {cid}\n", if is_settled { kind.to_ascii_uppercase() } else { kind })
+        Some(Import { extent, at, is_settled }) => {
+            let kind = extent.letter();
+            format!("{} {at} {cid}\n", if is_settled { kind.to_ascii_uppercase() } else { kind.into() })
         }
         None => format!("- {cid}\n"),
     };
@@ -281,7 +321,7 @@ mod tests {
 
     #[test]
     fn only_a_current_request_for_all_of_an_import_takes_its_place() {
-        let import = Import { is_recursive: true, at: 100, is_settled: false };
+        let import = Import { extent: Extent::Recursive, at: 100, is_settled: false };
         let at = |seconds| Timestamp::from_unix(seconds, 0);
         let made = |seconds| Pin { timestamp: at(seconds), ..Pin::new(numbered_cid(1), Default::default()) };
         let replaces =
@@ -302,7 +342,7 @@ mod tests {
     fn a_settled_import_yields_to_no_tenant_also_after_a_restart() {
         let (folder, cid) = (tempfile::tempdir().expect("a folder"), numbered_cid(1));
         let imports = Imports::open(folder.path()).expect("opened");
-        imports.add(&[(cid, true)]).expect("added");
+        imports.add(&[(cid, Extent::Recursive)]).expect("added");
         let old = Pin { timestamp: Timestamp::from_unix(1, 0), ..Pin::new(cid, Default::default()) };
         let yields = || {
             let import = Imports::open(folder.path()).expect("opened").roots.lock()[&cid];
@@ -322,14 +362,14 @@ mod tests {
         for length in 0..line.len() {
             let folder = tempfile::tempdir().expect("a folder");
             let imports = Imports::open(folder.path()).expect("opened");
-            imports.add(&[(kept, true), (ended, true)]).expect("added");
+            imports.add(&[(kept, Extent::Recursive), (ended, Extent::Recursive)]).expect("added");
             imports.end(&[ended]).expect("ended");
             imports.append(&line[..length]).expect("written");
-            imports.add(&[(kept, false), (later, false)]).expect("added");
+            imports.add(&[(kept, Extent::Direct), (later, Extent::Shard)]).expect("added");
 
             for _ in 0..2 {
                 let found = BTreeMap::from_iter(Imports::open(folder.path()).expect("opened").all());
-                assert_eq!(found, [(kept, None), (later, Some(0))].into(), "{length}");
+                assert_eq!(found, [(kept, Extent::Recursive), (later, Extent::Shard)].into(), "{length}");
             }
         }
     }

@@ -6,7 +6,7 @@
 use crate::config::EmbeddedConfig;
 use crate::disks::{Accept, open_blocks};
 use crate::fetch::unwalkable;
-use crate::imports::Imports;
+use crate::imports::{Extent, Imports};
 use crate::listing::each_pin;
 use crate::marker;
 use crate::pins::{Held, Pins};
@@ -124,7 +124,7 @@ impl Repository {
     /// # Errors
     /// When the disk reports an error.
     pub fn keep(&self, pins: &[IpfsPin]) -> Result<(), ConnectorError> {
-        Ok(self.imports.add(&Vec::from_iter(pins.iter().map(|pin| (pin.cid, depth_of(pin) < 0))))?)
+        Ok(self.imports.add(&Vec::from_iter(pins.iter().map(|pin| (pin.cid, Extent::of(pin.status)))))?)
     }
 
     /// The same for roots that are pinned, in the way of their pins.
@@ -135,7 +135,7 @@ impl Repository {
         let mut pins = Vec::new();
         for cid in roots {
             let held = self.pins.get(cid).map_err(BlockError::from)?;
-            // A shard has a limited depth, and is never imported.
+            // An imported shard has no row.
             pins.extend(
                 held.filter(|it| it.depth.unwrap_or(0) == 0).map(|it| IpfsPin { cid: *cid, status: it.status }),
             );
@@ -194,13 +194,18 @@ impl Repository {
         Ok(())
     }
 
-    /// Writes all of these pins at once, durably. Each must have passed the [`check`](Self::check) before.
+    /// Writes all of these pins at once, durably. All blocks of each must have been read before. A shard, which is `Indirect`, is only
+    /// [kept](Self::keep).
     ///
     /// # Errors
     /// When the disk reports an error. Nothing is pinned then.
     pub fn pin(&self, pins: &[IpfsPin]) -> Result<(), ConnectorError> {
         self.store.sync()?;
-        let rows: Vec<(Cid, i32)> = pins.iter().map(|pin| (pin.cid, depth_of(pin))).collect();
+        let rows: Vec<(Cid, i32)> = pins
+            .iter()
+            .filter(|pin| pin.status != IpfsPinStatus::Indirect)
+            .map(|pin| (pin.cid, depth_of(pin)))
+            .collect();
         self.pins.set_all(&rows).map_err(BlockError::from)?;
         self.keep(pins)?;
         Ok(self.imports.sync()?)

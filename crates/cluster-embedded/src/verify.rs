@@ -3,6 +3,7 @@
 
 use crate::fetch::unwalkable;
 use crate::files::stored_root;
+use crate::imports::Extent;
 use crate::node::Node;
 use crate::pins::{Held, depth_of};
 use crate::store::BlockError;
@@ -10,7 +11,7 @@ use async_trait::async_trait;
 use cluster_component::component::{CheckPass, Damage, Pace, Verified};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_types::{Cid, Pin, PinMode, PinOptions};
+use cluster_types::{Cid, Pin, PinOptions};
 use dag::check::{CheckWalk, Checked};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -95,9 +96,10 @@ impl CheckPass for Pass {
         let node = &self.node;
         let mut problems = Vec::new();
         let files = node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await;
-        for (root, depth) in node.own.imports.all().into_iter().chain(files.ok().flatten().map(|root| (root, None))) {
-            let mode = if depth.is_none() { PinMode::Recursive } else { PinMode::Direct };
-            let read = self.verify(&Pin::new(root, PinOptions { mode, ..PinOptions::default() }), pace.clone()).await;
+        let files = files.ok().flatten().map(|root| (root, Extent::Recursive));
+        for (root, extent) in node.own.imports.all().into_iter().chain(files) {
+            let max_depth = extent.depth().map_or(-1, u32::cast_signed);
+            let read = self.verify(&Pin { max_depth, ..Pin::new(root, PinOptions::default()) }, pace.clone()).await;
             problems
                 .extend(read.err().filter(|_| problems.is_empty()).map(|error| format!("cannot read {root}: {error}")));
         }

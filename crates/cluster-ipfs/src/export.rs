@@ -102,21 +102,20 @@ impl fmt::Debug for Listed<'_> {
 
 impl Listed<'_> {
     /// Returns the next pin; `None` at the end. A shard, which is pinned without what is below its blocks, is
-    /// `Indirect`. Pins with unsupported CIDs are skipped, with a warning.
+    /// `Indirect`. A pin with an unsupported CID comes as its text, with the reason.
     ///
     /// # Errors
     /// If the daemon fails, or if it sends nothing for two minutes.
-    pub async fn next(&mut self) -> Result<Option<IpfsPin>, ConnectorError> {
-        while let Some(row) = self.source.in_time(self.lines.next::<Row>()).await? {
-            match (row.cid.parse(), dag::cover::shard_of(&row.cid)) {
-                (Ok(cid), _) => return Ok(Some(IpfsPin { cid, status: self.kind })),
-                (_, Some(cid)) => return Ok(Some(IpfsPin { cid: Cid(cid), status: IpfsPinStatus::Indirect })),
-                (Err(error), None) => {
-                    tracing::warn!(cid = row.cid, %error, "skipping a Kubo pin with an unsupported CID")
-                }
+    pub async fn next(&mut self) -> Result<Option<Result<IpfsPin, (String, ConnectorError)>>, ConnectorError> {
+        let row = self.source.in_time(self.lines.next::<Row>()).await?;
+        Ok(row.map(|row| match (row.cid.parse(), dag::cover::shard_of(&row.cid)) {
+            (Ok(cid), _) => Ok(IpfsPin { cid, status: self.kind }),
+            (_, Some(cid)) => Ok(IpfsPin { cid: Cid(cid), status: IpfsPinStatus::Indirect }),
+            (Err(error), None) => {
+                let text = format!("{error} (at the Kubo, add its content again without --inline, and unpin this CID)");
+                Err((row.cid, ConnectorError::Invalid(text)))
             }
-        }
-        Ok(None)
+        }))
     }
 }
 
@@ -157,7 +156,7 @@ mod tests {
         let source = source.expect("an address");
 
         let mut recursive = source.pins(IpfsPinStatus::Recursive).await.expect("listed");
-        let first = recursive.next().await.expect("a row").expect("a pin");
+        let first = recursive.next().await.expect("a row").expect("a pin").expect("a CID");
         assert_eq!((first.cid.to_string().as_str(), first.status), (cid, IpfsPinStatus::Recursive));
         assert_eq!(recursive.next().await, Ok(None));
         assert_eq!(source.pins(IpfsPinStatus::Direct).await.expect("listed").next().await, Ok(None));

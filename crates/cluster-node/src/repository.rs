@@ -17,6 +17,7 @@ use dag::links::LinksError;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
@@ -88,7 +89,7 @@ pub trait Watcher {
     fn holds(&mut self, pin: &IpfsPin, since_now: bool);
 
     /// This pin could not be imported. The import continues with the next one.
-    fn failed(&mut self, pin: &IpfsPin, error: &ConnectorError);
+    fn failed(&mut self, root: &dyn Display, error: &ConnectorError);
 }
 
 /// The repository. The caller must hold the folder's lock while it is open.
@@ -200,9 +201,9 @@ impl Repository {
                 if pins.is_empty() {
                     return Err(RepositoryError::NoRoots);
                 }
-                roots.iter().try_for_each(|root| keep_root(&*self.store, root))?;
-                if self.holds_all(&pins)? {
-                    self.node.keep(&pins)?;
+                // A root that is in its CID can be a placeholder, which says nothing about the blocks.
+                if !roots.iter().any(|root| dag::is_inline(root)) && self.holds_all(&pins)? {
+                    self.keep(&pins)?;
                     pins.iter().for_each(|pin| watcher.holds(pin, false));
                     return Ok(());
                 }
@@ -210,9 +211,20 @@ impl Repository {
         }
         let pins = recursive(&car.finish()?);
         self.node.check(&pins)?;
-        self.node.pin(&pins)?;
+        self.pin(&pins)?;
         pins.iter().for_each(|pin| watcher.holds(pin, true));
         Ok(())
+    }
+
+    /// Only whole content stops being an upload, which the peer would release.
+    fn keep(&self, pins: &[IpfsPin]) -> Result<(), RepositoryError> {
+        pins.iter().try_for_each(|pin| keep_root(&*self.store, &pin.cid))?;
+        Ok(self.node.keep(pins)?)
+    }
+
+    fn pin(&self, pins: &[IpfsPin]) -> Result<(), RepositoryError> {
+        self.node.pin(pins)?;
+        self.keep(pins)
     }
 
     fn holds_all(&self, pins: &[IpfsPin]) -> Result<bool, ConnectorError> {
@@ -225,8 +237,7 @@ impl Repository {
     }
 
     /// Imports all pins of a Kubo: recursive pins with all their blocks, direct pins with one block. What is pinned
-    /// and whole here is not fetched. The blocks of shards are imported without a pin, which the peer adds when it
-    /// starts.
+    /// and whole here is not fetched. Shards are not reported, because their roots are unknown here.
     ///
     /// `address` is a URL or a multiaddr.
     ///
@@ -237,14 +248,13 @@ impl Repository {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         runtime.block_on(async {
             let source = Source::new(address, Arc::new(SystemClock::new()))?;
-            let (list, count) = list_of(&source).await?;
+            let (list, count) = list_of(&source, watcher).await?;
             watcher.expects(count);
             let mut fetched = Fetched { repository: self, pins: Vec::new(), bytes: 0 };
             // Several pins are fetched at the same time, and all of them report their progress.
             let watcher = RefCell::new(watcher);
             let bring = |pin: Result<IpfsPin, RepositoryError>| async {
                 let pin = pin?;
-                keep_root(&*self.store, &pin.cid)?;
                 let came = if self.node.holds(&pin)? { None } else { Some(self.fetch(&source, &pin, &watcher).await) };
                 Ok::<_, RepositoryError>((pin, came))
             };
@@ -252,10 +262,9 @@ impl Repository {
             while let Some((pin, came)) = pins.try_next().await? {
                 match came {
                     None => {
-                        self.node.keep(std::slice::from_ref(&pin))?;
+                        self.keep(std::slice::from_ref(&pin))?;
                         watcher.borrow_mut().holds(&pin, false);
                     }
-                    Some(Ok(_)) if pin.status == IpfsPinStatus::Indirect => {}
                     Some(Ok(bytes)) => fetched.add(pin, bytes, *watcher.borrow_mut())?,
                     Some(Err(trouble)) => {
                         let (error, is_end) = trouble.judge(&source).await;
@@ -263,7 +272,7 @@ impl Repository {
                             fetched.flush(*watcher.borrow_mut())?;
                             return Err(error.into());
                         }
-                        watcher.borrow_mut().failed(&pin, &error);
+                        watcher.borrow_mut().failed(&pin.cid, &error);
                     }
                 }
             }
@@ -375,8 +384,11 @@ impl Fetched<'_> {
     }
 
     fn flush(&mut self, watcher: &mut dyn Watcher) -> Result<(), RepositoryError> {
-        self.repository.node.pin(&self.pins)?;
-        self.pins.drain(..).for_each(|pin| watcher.holds(&pin, true));
+        self.repository.pin(&self.pins)?;
+        self.pins
+            .drain(..)
+            .filter(|pin| pin.status != IpfsPinStatus::Indirect)
+            .for_each(|pin| watcher.holds(&pin, true));
         self.bytes = 0;
         Ok(())
     }
@@ -387,11 +399,14 @@ impl Fetched<'_> {
 /// sends the list.
 async fn list_of(
     source: &Source,
+    watcher: &mut dyn Watcher,
 ) -> Result<(impl Iterator<Item = Result<IpfsPin, RepositoryError>> + use<>, u64), RepositoryError> {
     let (mut out, mut count) = (BufWriter::new(tempfile::tempfile()?), 0);
     for status in [IpfsPinStatus::Recursive, IpfsPinStatus::Direct] {
         let mut pins = source.pins(status).await?;
-        while let Some(pin) = pins.next().await? {
+        while let Some(listed) = pins.next().await? {
+            let unsupported = |(root, error): &(String, _)| watcher.failed(root, error);
+            let Ok(pin) = listed.inspect_err(unsupported) else { continue };
             let kind = match pin.status {
                 IpfsPinStatus::Direct => 'd',
                 IpfsPinStatus::Indirect => 's',

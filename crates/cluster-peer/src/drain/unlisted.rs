@@ -21,6 +21,9 @@ impl Drainer<'_> {
         let is_listed = |root: &IpfsPin| {
             let covers =
                 |pin: Pin| root.status == IpfsPinStatus::Direct || pin.max_depth != 0 || pin.kind == PinType::Meta;
+            if root.status == IpfsPinStatus::Indirect {
+                return state.contains(&root.cid) == Ok(true);
+            }
             state.requests(&root.cid).is_ok_and(|mut all| all.by_owner.remove(&Owner::SHARED).is_some_and(covers))
         };
         let mut count = blocking(|| connector.imported().iter().filter(|root| !is_listed(root)).count());

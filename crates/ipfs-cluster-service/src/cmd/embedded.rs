@@ -124,9 +124,9 @@ impl Watcher for Printer {
         }
     }
 
-    fn failed(&mut self, pin: &IpfsPin, error: &ConnectorError) {
+    fn failed(&mut self, root: &dyn std::fmt::Display, error: &ConnectorError) {
         self.failed += 1;
-        self.progress.aside(|| eprintln!("{} was not imported: {error}", pin.cid));
+        self.progress.aside(|| eprintln!("{root} was not imported: {error}"));
         self.progress.advance(1);
     }
 }

@@ -394,9 +394,8 @@ fn proc_pins_of_a_kubo_are_imported_and_failures_are_reported() {
     assert!(get(&peer, &format!("/ipfs/{lied}")) == tree::bytes(46, 600_000));
 }
 
-/// They belong to the cluster, so the peer pins them when it starts, if it still should.
 #[test]
-fn proc_shards_of_a_kubo_are_copied_without_a_pin() {
+fn proc_shards_of_a_kubo_are_kept_also_if_the_pinset_lacks_them() {
     let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
     init(home.path());
     let naming = dag::hash::Naming { version_1: true, ..dag::hash::Naming::default() };
@@ -409,9 +408,36 @@ fn proc_shards_of_a_kubo_are_copied_without_a_pin() {
     assert_eq!(imported(home.path(), &["--kubo", &format!("http://{}", kubo.address())]), Vec::<String>::new());
 
     let peer = Peer::start(home.path());
+    assert_eq!([peer.ctl(&["ipfs", "gc"]).code, peer.ctl(&["verify", "--all"]).code], [0, 0]);
     assert!(get(&peer, &format!("/ipfs/{leaf}")) == b"a leaf");
-    let removed = peer.ctl(&["ipfs", "gc"]);
-    assert!(removed.stdout.contains(&leaf.to_string()), "{removed:?}");
+}
+
+#[test]
+fn proc_a_pin_whose_cid_is_unsupported_fails_the_import() {
+    let Some(kubo) = Kubo::start() else { return };
+    let home = tempfile::tempdir().expect("home");
+    init(home.path());
+    let root = kubo.run(&["add", "-Q", "--inline", "--inline-limit", "128"], &[7; 100]);
+
+    let run = import(home.path(), &["--kubo", &kubo.api]);
+
+    assert!(run.code == 1 && run.stderr.contains(&format!("{root} was not imported: ")), "{run:?}");
+}
+
+#[test]
+fn proc_each_part_with_a_placeholder_root_is_read() {
+    let home = tempfile::tempdir().expect("home");
+    init(home.path());
+    let content = tree::bytes(49, 600_000);
+    let (root, car) = car_of(&content);
+    let placeholder = header("bafkqaaa");
+    let parts = [placeholder.to_vec(), [&placeholder, sections(&root, &car)].concat(), header(&root).to_vec()];
+
+    for part in parts {
+        imported(home.path(), &["--car", &written(home.path(), "part.car", &part)]);
+    }
+
+    assert!(get(&Peer::start(home.path()), &format!("/ipfs/{root}")) == content);
 }
 
 /// A real Kubo, offline, in its own folder.
