@@ -3,18 +3,23 @@
 use super::IpfsHttp;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
+use cluster_component::tasks::blocking;
 use cluster_types::{Cid, RepoStat};
 use futures::stream;
+use std::fs;
 use std::sync::atomic::Ordering;
 
 /// A disk that takes a new block of this size is not full any more. The next garbage collection removes the block.
 const TRIED_BYTES: usize = 1 << 20;
 
+/// The empty file in the peer's folder by which a full disk outlives a restart.
+pub(super) const NOTE: &str = "ipfs-full";
+
 impl IpfsHttp {
     /// Call this with the result of each request that stores blocks.
     pub(super) fn note_if_full(&self, stored: &Result<(), ConnectorError>) {
         if stored.as_ref().is_err_and(ConnectorError::is_full) {
-            self.is_full.store(true, Ordering::Relaxed);
+            self.set_full(true);
         }
     }
 
@@ -24,11 +29,17 @@ impl IpfsHttp {
             return stat;
         }
         if self.store_new_block().await.is_ok() {
-            self.is_full.store(false, Ordering::Relaxed);
+            self.set_full(false);
             return stat;
         }
         let repo_size = stat.repo_size.max(1);
         RepoStat { repo_size, storage_max: stat.storage_max.min(repo_size) }
+    }
+
+    fn set_full(&self, is_full: bool) {
+        let has_changed = self.is_full.swap(is_full, Ordering::Relaxed) != is_full;
+        let Some(path) = self.folder.as_ref().filter(|_| has_changed).map(|folder| folder.join(NOTE)) else { return };
+        let _this_run_remembers = blocking(|| if is_full { fs::write(&path, "") } else { fs::remove_file(&path) });
     }
 
     /// Kubo writes no block that it has, so each one differs.

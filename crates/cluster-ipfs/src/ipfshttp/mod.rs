@@ -204,10 +204,10 @@ impl IpfsHttp {
         })
     }
 
-    /// Sets the folder of the peer, which can have [a note](pins_lost) that holds up garbage collection.
+    /// Sets the folder of the peer, which can have [a note](pins_lost) that holds up garbage collection, and one of a full disk.
     #[must_use]
     pub fn in_folder(self, folder: PathBuf) -> Self {
-        Self { folder: Some(folder), ..self }
+        Self { is_full: folder.join(full::NOTE).exists().into(), folder: Some(folder), ..self }
     }
 
     fn timeout(&self) -> Duration {
@@ -546,20 +546,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_daemon_whose_disk_is_full_has_no_free_space_until_it_stores_a_block() {
+    async fn a_daemon_whose_disk_is_full_has_no_free_space_until_it_stores_a_block_also_after_a_restart() {
         let kubo = FakeKubo::start();
-        let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
-        let clock = Arc::new(ManualClock::default());
-        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
-        let connector = IpfsHttp::new(config, parts).expect("an address");
-        let has_room = async || connector.repo_stat().await.map(|stat| stat.storage_max > stat.repo_size);
+        let folder = tempfile::tempdir().expect("a folder");
+        let started = || {
+            let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+            let clock = Arc::new(ManualClock::default());
+            let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
+            IpfsHttp::new(config, parts).expect("an address").in_folder(folder.path().into())
+        };
+        let has_room = async || started().repo_stat().await.map(|stat| stat.storage_max > stat.repo_size);
         let put = "POST /api/v0/block/put?allow-big-block=true&cid-codec=raw&mhlen=32&mhtype=sha2-256&pin=false";
         let body = r#"{"Message":"write: no space left on device","Code":0,"Type":"error"}"#.into();
         kubo.world().scripted.insert(put.into(), Scripted { status: 500, headers: Vec::new(), body });
         kubo.world().refuse_pins = Some("write: no space left on device".into());
         assert_eq!(has_room().await, Ok(true));
 
-        connector.pin(&Pin::new(CID.parse().expect("a CID"), PinOptions::default()), None).await.expect_err("full");
+        started().pin(&Pin::new(CID.parse().expect("a CID"), PinOptions::default()), None).await.expect_err("full");
 
         assert_eq!([has_room().await, has_room().await, has_room().await], [Ok(false), Ok(true), Ok(true)]);
         assert_eq!(kubo.world().blocks.len(), 1);
