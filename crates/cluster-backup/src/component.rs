@@ -224,7 +224,8 @@ impl BackupComponent {
     async fn run_job(&self, config: &BackupConfig, task: &Task, reports: &Reports, turn: OwnedSemaphorePermit) {
         let history = self.history(config);
         let ended = self.carry_out(config, &history, task, reports).await;
-        let is_mistake = matches!((task, &ended), (Task::Ordered(BackupOrder::Verify, _), Err(Error::Invalid(_))));
+        let is_refused = matches!((task, &ended), (Task::Ordered(BackupOrder::Verify, _), Err(Error::Invalid(_))));
+        let is_mistake = is_refused && history.has_finished_any().await.is_ok_and(|has| !has);
         if let Some((kind, name)) = task.job_kind().and_then(remembered_as).filter(|_| !is_mistake) {
             let failure = match (&ended, task) {
                 (Err(error), _) => Some(format!("the last {name} has failed: {error} (at {})", history.me)),
@@ -375,9 +376,7 @@ impl BackupComponent {
         // A peer that is still receiving the pinset, or is cut off, would save a part of it as the whole.
         rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
         rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
-        let remembered = history.read().await?;
-        let has_finished = history.own_places(&remembered).iter().any(|at| remembered.last_finished(at).is_some());
-        if history.inherited.is_some() || has_finished {
+        if history.has_finished_any().await? {
             location::check_is_mounted(config)?;
         }
         let members = Members::new(rpc.clone(), job).with_settings(self.parts.settings.clone());

@@ -318,6 +318,13 @@ impl<M: Memory> History<M> {
         [self.place.clone()].into_iter().chain(others.filter(|place| *place != self.place)).collect()
     }
 
+    /// Whether the cluster knows of a finished backup at this location.
+    pub(crate) async fn has_finished_any(&self) -> Result<bool> {
+        let remembered = self.read().await?;
+        let has_any = |place: &String| remembered.last_finished(place).is_some();
+        Ok(self.inherited.is_some() || self.own_places(&remembered).iter().any(has_any))
+    }
+
     /// Lists the backups. A job writes its record before its first object and after its manifest, and removes it before them. So
     /// one that runs meanwhile looks neither foreign nor vanished.
     pub(crate) async fn survey(&self, bucket: &Bucket) -> Result<Survey> {

@@ -84,16 +84,23 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
             _ => Ok(()),
         };
     }
+    let mut verdict = check_backups(job, &catalog, &survey.backups).await?;
+    // What is away can return, and is no better then.
+    let can_be_away = !survey.vanished.is_empty() || !verdict.is_empty();
+    let is_unjudged = |name: &&String| can_be_away && !seen.contains(*name);
+    let has_vanished = |id: &&String| survey.vanished.iter().any(|(vanished, _)| vanished == *id);
+    verdict
+        .extend(Vec::from_iter(before.damaged.iter().filter(has_vanished).filter(|id| !verdict.contains(id)).cloned()));
     let checked = Checked {
-        damaged: check_backups(job, &catalog, &survey.backups).await?,
-        packs: damaged.iter().take(SUSPECTS_MAX).cloned().collect(),
+        damaged: verdict,
+        packs: damaged.iter().chain(before.packs.iter().filter(is_unjudged)).take(SUSPECTS_MAX).cloned().collect(),
         after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
         completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
         number: remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1,
-        is_unread_copy: false,
+        is_unread_copy: before.is_unread_copy && can_be_away && seen.is_empty(),
         covered: survey.backups.last().filter(|_| share.is_none()).map_or(before.covered, Stored::sequence),
     };
-    let cleared = &suspects - &damaged;
+    let cleared = BTreeSet::from_iter(suspects.difference(&damaged).filter(|name| !is_unjudged(name)).cloned());
     // Two checks of packs can have written at the same time.
     let found = damaged.into_iter().filter(|name| !retired.contains_key(name));
     let replace = |packs: &mut BTreeSet<String>| *packs = (&*packs - &cleared).into_iter().chain(found).collect();

@@ -133,7 +133,7 @@ impl Restorer<'_> {
 
     /// As in an upload, the parts are held until the root is pinned.
     async fn restore_sharded(&self, saved: Pin, list: Cid) -> Result<Outcome> {
-        let existing = self.existing(&saved).await?.pin();
+        let existing = self.unexpired(self.existing(&saved).await?).pin();
         let root = existing.clone().unwrap_or(saved);
         let Some(shards) = self.catalog.get(list)?.and_then(|placed| placed.entry.linked()) else {
             return Err(failure(format!("the list of its shards, {list}, is not in the backup")));
@@ -188,9 +188,9 @@ impl Restorer<'_> {
     async fn restore_requests(&self, saved: Requests, content: Content) -> Result<Outcome> {
         let Some(combined) = saved.pin() else { return Ok(Outcome::Unchanged) };
         let existing = self.existing(&combined).await?;
-        let mut to_log: Vec<_> =
-            saved.by_owner.into_iter().filter(|(owner, _)| !existing.by_owner.contains_key(owner)).collect();
-        let mut all = Requests { allocations: saved.allocations, by_owner: existing.by_owner.clone() };
+        let mut staying = self.unexpired(existing.clone()).by_owner;
+        let mut to_log: Vec<_> = saved.by_owner.into_iter().filter(|(owner, _)| !staying.contains_key(owner)).collect();
+        let mut all = Requests { allocations: saved.allocations, by_owner: staying.clone() };
         all.by_owner.extend(to_log.iter().cloned());
         let needs_more = combined.max_depth != 0;
         let pin = all.pin().unwrap_or(combined);
@@ -203,7 +203,7 @@ impl Restorer<'_> {
         }
         if holders.is_empty() && pin.kind == PinType::Data {
             // If the pin exists, none of its holders is left. Logging a request again moves it.
-            to_log.extend(existing.by_owner.clone().pop_first());
+            to_log.extend(staying.pop_first());
         }
         self.store(&pin, holders, to_log, existing.cid().is_some(), content).await
     }
@@ -329,6 +329,12 @@ impl Restorer<'_> {
             return Err(failure("it is already pinned, as a whole or in other shards (unpin it first)".into()));
         }
         Ok(requests)
+    }
+
+    /// An expired request stays in the pinset until the members have agreed on its end.
+    fn unexpired(&self, mut requests: Requests) -> Requests {
+        requests.by_owner.retain(|_, pin| !pin.is_expired(self.job.clock.now().wall));
+        requests
     }
 
     /// The peers that should hold an existing pin and that answer, and whether one of them has all that `pin` needs.

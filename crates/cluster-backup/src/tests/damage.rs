@@ -419,3 +419,30 @@ async fn the_next_backup_replaces_an_encrypted_pack_that_has_lost_one_byte() {
         assert_eq!(backup.uploaded_bytes, world.blocks.borrow().values().map(|data| data.len() as u64).sum::<u64>());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_check_forgets_no_damage_of_objects_that_are_away() {
+    let world = backed_up().await;
+    let (pack, id) = (world.names(pack::FOLDER).await.remove(0), world.finished().await.remove(0));
+    let list = manifest::path(&id, "pins-000001.json");
+    world.change(&list, |bytes| bytes[0] ^= 1).await;
+    world.verify().await;
+    world.change(&pack, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+    let name = pack::name_in(&pack).unwrap().to_owned();
+    world.history().change_suspects(|packs| packs.extend([name])).await.unwrap();
+    let (bucket, mut away) = (world.bucket(0), Vec::new());
+    for folder in [manifest::FOLDER, pack::FOLDER, index::FOLDER] {
+        for name in world.names(folder).await {
+            away.push((bucket.get(&name).await.unwrap().unwrap(), name.clone()));
+            bucket.delete(&name).await.unwrap();
+        }
+    }
+
+    world.verify().await;
+    for (bytes, name) in away {
+        bucket.put(&name, bytes).await.unwrap();
+    }
+
+    assert!(world.create(1).await.unwrap().uploaded_bytes > 0);
+    assert!(world.problems().await.concat().contains(&format!("the backups are damaged, such as {id}")));
+}

@@ -3,10 +3,11 @@
 use super::{Cluster, Files, cid_of, in_folder, values};
 use crate::crdt_cluster::until;
 use crate::metrics::until_worker;
-use crate::peer::free_port;
+use crate::peer::{Peer, free_port};
 use crate::tree;
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 /// No peer has its content.
 const UNKNOWN: &str = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN";
@@ -310,6 +311,43 @@ fn proc_an_expired_pin_returns_if_it_is_asked_for() {
 
     assert!(cluster.ctl(0, "pin ls").contains("Exp: ∞"));
     cluster.compare(&files);
+}
+
+/// The members end no pin right after their start.
+#[test]
+fn proc_a_pin_that_has_expired_and_not_yet_ended_is_restored_for_good() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut cluster = Cluster::start("crdt", 2, &in_folder(folder.path()));
+    let all = [cluster.add(1, 1_000, "--name=file"), cluster.add(2, 3_000, "--name=sharded --shard")];
+    cluster.totals("create");
+    all.iter().for_each(|files| drop(cluster.ctl(0, &format!("pin set --no-status --expire-in 3s {}", cid_of(files)))));
+    let expired_at = Instant::now() + Duration::from_secs(4);
+    cluster.peers.iter_mut().for_each(Peer::kill);
+    std::thread::sleep(expired_at.saturating_duration_since(Instant::now()));
+    cluster.peers[1] = cluster.peers[1].again();
+    cluster.restart_first();
+
+    assert_eq!(cluster.totals("restore")["pins"], 2);
+
+    for files in &all {
+        assert!(cluster.ctl(0, &format!("pin ls {}", cid_of(files))).contains("Exp: ∞"));
+        cluster.compare(files);
+    }
+}
+
+#[test]
+fn proc_a_check_that_cannot_open_a_location_with_backups_is_a_problem() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    cluster.add(1, 1_000, "--name=file");
+    cluster.ctl(2, "backup verify");
+    until(&cluster.peers[0], &["health"], |health| health.starts_with("ok"));
+    cluster.totals("create");
+    drop(folder);
+
+    cluster.ctl(2, "backup verify");
+
+    until(&cluster.peers[0], &["health"], |health| health.contains("the last check of backups has failed"));
 }
 
 #[test]
