@@ -77,13 +77,14 @@ impl Folder {
         self.write_private(&self.0.join(cluster_http::access::USERS_MARK), "")
     }
 
-    /// Replaces the file of peer addresses. Returns the path of the file.
+    /// Replaces the addresses in the file of peer addresses. Returns the path of the file.
     ///
     /// # Errors
     /// When a system call fails.
     pub fn write_peers(&self, file: &str, addresses: &[Multiaddr]) -> io::Result<PathBuf> {
         let path = self.peerstore(file);
-        let lines: String = addresses.iter().map(|address| format!("{address}\n")).collect();
+        let mut lines: String = addresses.iter().map(|address| format!("{address}\n")).collect();
+        lines.extend(self.had_users(file).then(|| format!("{}\n", cluster_net::HAS_USERS_LINE)));
         std::fs::write(&path, lines)?;
         Ok(path)
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! trust/given/PEER   the peer was invited, or has invited another. The value is a secret of the members
-//! trust/ending/PEER  its removal has begun. Any member completes that
+//! trust/ending/PEER  its removal has begun. Any member completes that, if the peer was given trust
 //! trust/ended/PEER   it was removed since. No peer removes this record, so no merge brings the trust back
 //! ```
 
@@ -68,11 +68,18 @@ impl RecordedTrust {
         Edit::Record(format!("{ENDING}{peer}"), Some(vec![1]))
     }
 
+    /// The edit that undoes that, for a peer that had no trust to end.
+    #[must_use]
+    pub fn forget_ending(peer: PeerId) -> Edit {
+        Edit::Record(format!("{ENDING}{peer}"), None)
+    }
+
     /// The peers whose trust has begun to end, and has not ended.
     #[must_use]
     pub fn ending(records: &Records) -> Vec<PeerId> {
         let peers = records.keys().filter_map(|key| key.strip_prefix(ENDING));
         peers
+            .filter(|peer| records.contains_key(&format!("{GIVEN}{peer}")))
             .filter(|peer| !records.contains_key(&format!("{ENDED}{peer}")))
             .filter_map(|peer| peer.parse().ok())
             .collect()
@@ -111,7 +118,8 @@ pub struct Standing {
     pub is_expelled: bool,
     /// Whether they say that the cluster has users.
     pub has_users: bool,
-    /// Whether it is still receiving the records that it has missed before its start.
+    /// Whether it is still receiving the records that it has missed before its start. In an answer: whether the peer that answers can
+    /// have lost them.
     pub lacks_records: bool,
     /// Whether the peer that answers has joined by an invitation, or has invited another.
     pub is_invited: bool,

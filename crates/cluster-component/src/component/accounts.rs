@@ -30,10 +30,15 @@ pub trait Accounts: Send + Sync + 'static {
     /// Whether a trusted peer has it: one that this peer knows, or one at these addresses.
     async fn others_have(&self, fact: Fact, addresses: Vec<Multiaddr>) -> Result<bool, ClusterError>;
 
-    /// Fails if this peer can have lost its records, and reaches none of the peers that it knows. Their silence does not show that
+    /// Fails if this peer can have lost its records, and does not reach the peers that it knows. Their silence does not show that
     /// the cluster has no users.
     async fn check_can_know_users(&self) -> Result<(), ClusterError> {
         Ok(())
+    }
+
+    /// Whether this peer knows that the cluster has users, and has lost their records or gets none.
+    fn lacks_users(&self) -> bool {
+        false
     }
 
     /// Waits a moment for the changes that the connected members have acknowledged.

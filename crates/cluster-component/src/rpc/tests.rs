@@ -97,6 +97,7 @@ fn method_policies_match_the_reference() {
         "Cluster.UsedSettings",
         "Accounts.Has",
         "Accounts.TakeRecords",
+        "Accounts.LacksUsers",
         "Accounts.Sizes",
         "Accounts.RemovedTerms",
         "Accounts.RemovedRequests",

@@ -20,13 +20,14 @@ use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long a request waits for other peers. A change usually reaches them within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-const USERS_UNKNOWN: &str = "this peer began without pins, and reaches none of the peers that it knows, which can have users: start one of \
-                             them, or remove those that are gone with `ipfs-cluster-ctl peers rm`";
+const USERS_UNKNOWN: &str = "this peer began without pins, and does not reach the members, which can have users: start them, or \
+                             remove those that are gone with `ipfs-cluster-ctl peers rm`";
 
 #[async_trait]
 impl Accounts for MainCluster {
@@ -82,7 +83,16 @@ impl Accounts for MainCluster {
         let mut known = network.remembered();
         known.retain(|peer| !self.parts.consensus.has_left(peer));
         let is_cut_off = !known.is_empty() && !known.iter().any(|peer| connected.contains(peer));
-        if is_cut_off && self.awaits_first_pinset() { Err(ClusterError::NotReady(USERS_UNKNOWN)) } else { Ok(()) }
+        // A peer that it reaches can have begun without pins too.
+        match self.awaits_first_pinset() && (is_cut_off || !self.awaited_and_away().is_empty()) {
+            true => Err(ClusterError::NotReady(USERS_UNKNOWN)),
+            false => Ok(()),
+        }
+    }
+
+    fn lacks_users(&self) -> bool {
+        let is_marked = self.users_mark.get().is_some_and(|mark| mark.load(Ordering::Relaxed));
+        is_marked && (self.config.follower_mode || self.awaits_first_pinset())
     }
 
     async fn await_changes(&self) {
@@ -106,6 +116,7 @@ impl Accounts for MainCluster {
         }
         standing.is_untrusted = standing.is_expelled || !self.parts.consensus.trusts(&peer);
         standing.has_users = self.has(Fact::Record(HAS_USERS.into())).await?;
+        standing.lacks_records = self.awaits_first_pinset() && trust.given.is_empty() && !standing.has_users;
         Ok(standing)
     }
 
@@ -123,6 +134,11 @@ impl Accounts for MainCluster {
 }
 
 impl MainCluster {
+    /// Names the flag by which the APIs know that the cluster has users, also without their records. Call this before the start.
+    pub fn set_users_mark(&self, mark: Arc<AtomicBool>) {
+        self.users_mark.get_or_init(|| mark);
+    }
+
     pub(super) async fn usage_of_all(&self) -> Result<Vec<Usage>, ClusterError> {
         self.feed.catch_up().await?;
         let (used, records) = (self.ledger.all()?, self.records(USERS.into()).await?);

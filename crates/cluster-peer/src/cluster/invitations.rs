@@ -63,7 +63,11 @@ impl Invitations for MainCluster {
         // Only the guest and its inviter know its ID. A secret stays as it is, because a member that is down has it.
         let given = self.recorded_trust()?.given;
         let new = [self.parts.rpc.me()].into_iter().filter(|me| !given.contains(me)).chain([peer]);
-        self.pin_log.log_asked_records(new.map(|peer| RecordedTrust::give(peer, guest.to_bytes())).collect()).await?;
+        let edits = |peer| {
+            let outdated = (!given.contains(&peer)).then(|| RecordedTrust::forget_ending(peer));
+            outdated.into_iter().chain([RecordedTrust::give(peer, guest.to_bytes())])
+        };
+        self.pin_log.log_asked_records(new.flat_map(edits).collect()).await?;
         tracing::info!(%peer, "an invitation was used");
         self.exchange_changes().await.map(|()| true)
     }
@@ -99,6 +103,10 @@ impl MainCluster {
         let consensus = &self.parts.consensus;
         let trust = self.recorded_trust()?;
         if !trust.given.contains(&peer) || trust.ended.contains(&peer) {
+            // The record of its trust can be among those that this peer has lost.
+            if self.awaits_first_pinset() && !trust.ended.contains(&peer) {
+                consensus.log_edits(vec![RecordedTrust::begin_to_end(peer)]).await?;
+            }
             return Ok(consensus.remove_peer(&peer).await?);
         }
         if consensus.leadership() != Leadership::EveryPeer {

@@ -179,6 +179,8 @@ pub struct MainCluster {
     awaited: Mutex<Option<BTreeSet<PeerId>>>,
     /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
+    /// Whether the folder of this peer says that the cluster has users.
+    users_mark: std::sync::OnceLock<Arc<AtomicBool>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Held during a purge.
@@ -278,6 +280,7 @@ impl MainCluster {
             awaited: Mutex::default(),
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
+            users_mark: std::sync::OnceLock::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),
             daemon_answers: AtomicBool::new(false),

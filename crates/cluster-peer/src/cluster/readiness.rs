@@ -101,12 +101,20 @@ impl MainCluster {
         if is_cut_off && self.state.is_empty()? { self.check_first_pinset() } else { Ok(()) }
     }
 
-    /// Names the members that are down, if only they can have the pinset.
-    pub(super) fn pinset_problem(&self) -> Option<Problem> {
-        let awaited = self.awaited.lock().clone().filter(|_| *self.arrival.borrow() == Arrival::Unproven)?;
+    /// The members that can have the first pinset, and are down.
+    pub(super) fn awaited_and_away(&self) -> BTreeSet<PeerId> {
+        let mut awaited = self.awaited.lock().clone().unwrap_or_default();
         let connected = self.parts.network.connected();
-        let is_away = |peer: &&PeerId| !connected.contains(peer) && !self.parts.consensus.has_left(peer);
-        let away = Vec::from_iter(awaited.iter().filter(is_away).map(PeerId::to_string)).join(", ");
+        awaited.retain(|peer| !connected.contains(peer) && !self.parts.consensus.has_left(peer));
+        awaited
+    }
+
+    /// Names these, if only they can have the pinset.
+    pub(super) fn pinset_problem(&self) -> Option<Problem> {
+        if !self.awaits_first_pinset() || *self.arrival.borrow() != Arrival::Unproven {
+            return None;
+        }
+        let away = Vec::from_iter(self.awaited_and_away().iter().map(PeerId::to_string)).join(", ");
         let text = format!(
             "this peer began without pins, and no member that has the pinset has sent it: start the members that are down, or \
              remove them with `ipfs-cluster-ctl peers rm` ({away})"

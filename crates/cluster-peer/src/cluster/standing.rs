@@ -3,7 +3,7 @@
 //!
 //! Trust need not be mutual, and a member can have missed an invitation. So only the refusal of a *sponsor* counts: a member through
 //! which this peer joins, one that has users which this peer has never got, one that knows of its removal, or one of a majority that refuses.
-//! For an invited peer, two are enough. The members are asked again whenever none of those that have accepted this peer is connected.
+//! Members that can have lost their records are not counted. For an invited peer, two are enough. The members are asked again whenever none of those that have accepted this peer is connected.
 //!
 //! While a member is away, it can have invited peers that this one does not trust. Their word counts if they prove that they have the
 //! records. Otherwise it counts only for a peer that has reached no member since its start, and has users, or has nothing but their
@@ -19,7 +19,7 @@ use cluster_types::account::HAS_USERS;
 use cluster_types::admission::{RecordedTrust, Standing};
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -188,12 +188,15 @@ impl MainCluster {
         if !is_starting && !inquiry.standing.is_untrusted && self.is_accepted(inquiry) {
             asked.clear();
         }
-        let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
+        let asking = join_all(asked.iter().map(|peer| self.ask_for_records(*peer)));
+        let (replies, has_heard_of_users) = join(asking, self.does_any_lack_users(&asked)).await;
+        inquiry.standing.has_users |= has_heard_of_users;
         inquiry.standing.lacks_records =
             is_starting && replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
         let trust = self.recorded_trust().unwrap_or_default();
         inquiry.standing.is_invited = trust.given.contains(&self.parts.rpc.me());
-        let refusals = replies.iter().filter(|reply| matches!(reply, Reply::Refused(_))).count();
+        let refusals =
+            replies.iter().filter(|reply| matches!(reply, Reply::Refused(said) if !said.lacks_records)).count();
         let do_enough_refuse =
             refusals * 2 > self.known_members().len() + 1 || refusals > 1 && inquiry.standing.is_invited;
         let before = inquiry.refusing.clone();
@@ -240,6 +243,17 @@ impl MainCluster {
         }
         inquiry.standing.is_untrusted = is_untrusted;
         self.pin_log.set_untrusted(is_untrusted);
+    }
+
+    /// A member that has lost its records, or a follower, can be the only one that a new peer reaches. Peers with a pinset do not
+    /// ask, because the folder of that one can be from another cluster.
+    async fn does_any_lack_users(&self, peers: &BTreeSet<PeerId>) -> bool {
+        let Parts { clock, rpc, .. } = &self.parts;
+        let rpc = rpc.patient();
+        let ask = |peer: &PeerId| {
+            in_time(&**clock, ANSWERED_WITHIN, rpc.call::<Accounts::LacksUsers>(Target::Peer(*peer), ()))
+        };
+        self.awaits_first_pinset() && join_all(peers.iter().map(ask)).await.contains(&Some(Ok(true)))
     }
 
     /// What the connected peers say whose invitations this one can have missed.

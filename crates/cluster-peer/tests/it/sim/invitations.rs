@@ -408,3 +408,37 @@ fn a_new_peer_knows_a_member_that_was_down_when_it_joined() {
     let edit = vec![(HAS_USERS.into(), Some(vec![1]))];
     assert_eq!(cluster.ask(2, |c| async move { c.edit_records(edit).await }), Ok(vec![cluster.id(1)]));
 }
+
+#[test]
+fn a_removal_ends_the_trust_also_if_its_peer_has_lost_the_records() {
+    let mut cluster = strict(1);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+    cluster.pin(0, 1);
+    cluster.run(60);
+    [0, 2, 3].into_iter().for_each(|number| cluster.crash(number));
+    cluster.change(1, |peer, ground| peer.crash(ground, true));
+    cluster.change(1, Peer::start);
+    cluster.run(60);
+
+    cluster.ask(1, |c| async move { c.peer_remove(name_of(2)).await }).expect("removed");
+    cluster.change(0, Peer::start);
+    cluster.run(300);
+
+    assert_eq!(trust_in(&cluster, 2), [false; 2]);
+}
+
+#[test]
+fn members_that_have_lost_their_records_do_not_cut_off_the_one_that_has_them() {
+    let trusted = vec![name_of(0).to_string()];
+    let mut cluster = Cluster::with(vec![Setup { trusted, ..setup(-1, -1) }; 3]);
+    assert!([1, 2].into_iter().all(|number| admits(&cluster, 0, invite(&cluster, 0), number)));
+    cluster.pin(0, 1);
+    cluster.run(60);
+    cluster.crash(2);
+    (0..2).for_each(|number| cluster.change(number, |peer, ground| peer.crash(ground, true)));
+
+    (0..3).for_each(|number| cluster.change(number, Peer::start));
+    cluster.run(60);
+
+    assert!(!cluster.ask(2, |c| async move { c.await_records(Vec::new()).await }).is_cut_off());
+}

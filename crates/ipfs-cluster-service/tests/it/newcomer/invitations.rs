@@ -171,6 +171,27 @@ fn proc_a_member_that_is_restored_while_the_others_are_down_is_closed() {
 }
 
 #[test]
+fn proc_peers_that_join_a_restored_member_are_closed_while_the_one_with_the_users_is_down() {
+    let Some(machines) = Machines::new() else { return };
+    let hosts = [1, 2, 3, 4].map(|number| Host::new(&machines, number));
+    let founder = hosts[0].start(service(), &["up"], "").until_up();
+    let (command, secret) = (founder.invitation(), hosts[0].secret());
+    let join = |host: &Host| host.start(service(), &Vec::from_iter(command.iter().map(String::as_str)), &secret);
+    let members = [join(&hosts[1]).until_up(), join(&hosts[2]).until_up()];
+    hosts[0].until(&["peers", "ls"], "Sees 2 other peers", 3);
+    assert_eq!(hosts[0].run(ctl(), ADD_ADMIN).code, 0);
+    hosts[..2].iter().for_each(|host| until_peerstore_has(host, "has-users"));
+    drop((founder, members));
+    hosts[..2].iter().for_each(keep_only_settings);
+    let _restored = hosts[0].start(service(), &["up"], "").until_up();
+
+    for host in [&hosts[1], &hosts[3]] {
+        let _joined = join(host).until_up();
+        until_refused(host, &["pin", "ls"], "unauthorized");
+    }
+}
+
+#[test]
 fn proc_a_new_peer_that_has_reached_no_member_gets_no_admin_of_its_own_also_with_pins() {
     let Some(machines) = Machines::new() else { return };
     let host = Host::new(&machines, 1);
