@@ -431,7 +431,7 @@ async fn a_check_forgets_no_damage_of_objects_that_are_away() {
     let name = pack::name_in(&pack).unwrap().to_owned();
     world.history().change_suspects(|packs| packs.extend([name])).await.unwrap();
     let (bucket, mut away) = (world.bucket(0), Vec::new());
-    for folder in [manifest::FOLDER, pack::FOLDER, index::FOLDER] {
+    for folder in ["backups", pack::FOLDER, index::FOLDER] {
         for name in world.names(folder).await {
             away.push((bucket.get(&name).await.unwrap().unwrap(), name.clone()));
             bucket.delete(&name).await.unwrap();

@@ -11,6 +11,7 @@ use cluster_types::Cid;
 use dag::links::Walk;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::path::Path;
 
 const PARTIAL: &str = "files-partial";
 
@@ -31,6 +32,12 @@ struct Found {
     lost: BTreeSet<Cid>,
     /// Whether blocks are missing that can never have been stored.
     is_partial: bool,
+}
+
+/// For a tree of which it is unknown what was stored.
+pub(super) fn note_partial(folder: &Path) -> std::io::Result<()> {
+    let path = folder.join(PARTIAL);
+    if path.try_exists()? { Ok(()) } else { file::replace(&path, b"", file::PRIVATE) }
 }
 
 impl Node {
