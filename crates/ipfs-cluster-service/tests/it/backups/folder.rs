@@ -320,8 +320,8 @@ fn proc_a_pin_that_has_expired_and_not_yet_ended_is_restored_for_good() {
     let mut cluster = Cluster::start("crdt", 2, &in_folder(folder.path()));
     let all = [cluster.add(1, 1_000, "--name=file"), cluster.add(2, 3_000, "--name=sharded --shard")];
     cluster.totals("create");
-    all.iter().for_each(|files| drop(cluster.ctl(0, &format!("pin set --no-status --expire-in 3s {}", cid_of(files)))));
-    let expired_at = Instant::now() + Duration::from_secs(4);
+    all.iter().for_each(|files| drop(cluster.ctl(0, &format!("pin set --expire-in 5s {}", cid_of(files)))));
+    let expired_at = Instant::now() + Duration::from_secs(6);
     cluster.peers.iter_mut().for_each(Peer::kill);
     std::thread::sleep(expired_at.saturating_duration_since(Instant::now()));
     cluster.peers[1] = cluster.peers[1].again();
