@@ -226,7 +226,12 @@ impl BackupComponent {
         let ended = self.carry_out(config, &history, task, reports).await;
         let is_refused = matches!((task, &ended), (Task::Ordered(BackupOrder::Verify, _), Err(Error::Invalid(_))));
         let is_mistake = is_refused && history.has_finished_any().await.is_ok_and(|has| !has);
-        if let Some((kind, name)) = task.job_kind().and_then(remembered_as).filter(|_| !is_mistake) {
+        // A check has not seen the damage of what has vanished.
+        let is_inconclusive = task.job_kind() == Some(JobKind::BackupVerify)
+            && ended.is_ok()
+            && history.read().await.is_ok_and(|remembered| !remembered.vanished(&history.place).is_empty());
+        if let Some((kind, name)) = task.job_kind().and_then(remembered_as).filter(|_| !is_mistake && !is_inconclusive)
+        {
             let failure = match (&ended, task) {
                 (Err(error), _) => Some(format!("the last {name} has failed: {error} (at {})", history.me)),
                 (Ok(totals), Task::ScheduledPrune) if totals.objects_damaged > 0 => Some(PRUNE_MET_DAMAGE.into()),

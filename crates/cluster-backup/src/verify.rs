@@ -5,7 +5,7 @@
 use crate::bucket::Listed;
 use crate::catalog::{self, Catalog};
 use crate::error::{Error, Result};
-use crate::history::{Checked, History, Memory, SUSPECTS_MAX};
+use crate::history::{History, Memory, SUSPECTS_MAX, Survey};
 use crate::index::{self, Entry};
 use crate::job::Job;
 use crate::manifest::{self, ABSENT, MANIFEST, PINS, Stored};
@@ -21,6 +21,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Each of them is in memory.
 const PACKS_AT_ONCE: usize = 3;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Whole,
+    Damaged,
+}
+
+/// Those of packs or of backups, by their names. One that has gone during the check has none.
+type Verdicts = BTreeMap<String, Verdict>;
+
 /// `share`: reads only this part of the bytes, after the packs that were read last, and at least one pack.
 pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option<f64>) -> Result<()> {
     let mut survey = history.survey(&job.bucket).await?;
@@ -32,9 +41,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     for Stored { id, .. } in unfinished.iter().filter(|backup| !backup.files(PINS).is_empty()) {
         job.note(format!("the backup {id} is not verified: it is unfinished, or has lost its manifest")).await;
     }
-    for (id, _) in &survey.vanished {
-        job.object_damaged(manifest::path(id, MANIFEST), "is missing").await;
-    }
+    report_vanished(job, &survey).await;
     let remembered = history.read().await?;
     let before = remembered.checked(&history.place).unwrap_or_default();
     let share = share.filter(|_| !before.is_unread_copy);
@@ -65,49 +72,68 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
         }
     };
     let catalog = Catalog::empty(job)?;
-    let mut damaged = BTreeSet::new();
-    let mut seen = BTreeSet::new();
-    let mut unseen = packs;
-    // A prune at another peer copies the needed blocks to new packs before it removes one. Each further round needs such a removal.
-    while !unseen.is_empty() {
-        let round = Vec::from_iter(unseen.keys().cloned());
-        damaged.extend(check_packs(job, &catalog, unseen, &is_due, &distrust).await?);
-        unseen = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
-        let has_any_gone = round.iter().any(|name| !unseen.contains_key(name));
-        seen.extend(round);
-        unseen.retain(|name, _| has_any_gone && !seen.contains(name));
-    }
-    for (name, mark) in retired.iter().filter(|(name, _)| survey.is_ours() && seen.contains(*name)) {
+    let read = check_all_packs(job, &catalog, packs, &is_due, &distrust).await?;
+    let damaged = BTreeSet::from_iter(damaged_in(&read));
+    for (name, mark) in retired.iter().filter(|(name, _)| survey.is_ours() && read.contains_key(*name)) {
         let _the_next_check_retries = match (damaged.contains(name), retired::is_for_damage(mark)) {
             (true, false) => retired::retire_as_damaged(&job.bucket, name).await,
             (false, true) => retired::retire(&job.bucket, name).await,
             _ => Ok(()),
         };
     }
-    let mut verdict = check_backups(job, &catalog, &survey.backups).await?;
+    let verdicts = check_backups(job, &catalog, &survey.backups).await?;
+    let last_survey = survey_again(job, history, &survey, &verdicts).await?;
+    let vanished = BTreeSet::from_iter(survey.vanished.iter().chain(&last_survey.vanished).map(|(id, _)| id));
+    let is_away = |id: &&String| vanished.contains(id) && verdicts.get(*id) != Some(&Verdict::Damaged);
+    let mut checked = before.clone();
     // What is away can return, and is no better then.
-    let can_be_away = !survey.vanished.is_empty() || !verdict.is_empty();
-    let is_unjudged = |name: &&String| can_be_away && !seen.contains(*name);
-    let has_vanished = |id: &&String| survey.vanished.iter().any(|(vanished, _)| vanished == *id);
-    verdict
-        .extend(Vec::from_iter(before.damaged.iter().filter(has_vanished).filter(|id| !verdict.contains(id)).cloned()));
-    let checked = Checked {
-        damaged: verdict,
-        packs: damaged.iter().chain(before.packs.iter().filter(is_unjudged)).take(SUSPECTS_MAX).cloned().collect(),
-        after: due.last().filter(|_| !is_last).cloned().unwrap_or_default(),
-        completed_at: if is_last { Some(job.started_at) } else { before.completed_at },
-        number: remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1,
-        is_unread_copy: before.is_unread_copy && can_be_away && seen.is_empty(),
-        covered: survey.backups.last().filter(|_| share.is_none()).map_or(before.covered, Stored::sequence),
-    };
+    checked.damaged = before.damaged.iter().filter(is_away).cloned().chain(damaged_in(&verdicts)).collect();
+    let lacks_any = !vanished.is_empty() || !checked.damaged.is_empty();
+    let is_unjudged = |name: &&String| lacks_any && !read.contains_key(*name);
+    checked.packs = damaged.iter().chain(before.packs.iter().filter(is_unjudged)).take(SUSPECTS_MAX).cloned().collect();
+    checked.number = remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1;
+    if vanished.is_empty() || due.last().is_some_and(|name| read.contains_key(name)) {
+        checked.after = due.last().filter(|_| !is_last).cloned().unwrap_or_default();
+    }
+    if vanished.is_empty() {
+        checked.completed_at = if is_last { Some(job.started_at) } else { before.completed_at };
+        checked.is_unread_copy = false;
+        checked.covered = survey.backups.last().filter(|_| share.is_none()).map_or(before.covered, Stored::sequence);
+    }
     let cleared = BTreeSet::from_iter(suspects.difference(&damaged).filter(|name| !is_unjudged(name)).cloned());
     // Two checks of packs can have written at the same time.
     let found = damaged.into_iter().filter(|name| !retired.contains_key(name));
     let replace = |packs: &mut BTreeSet<String>| *packs = (&*packs - &cleared).into_iter().chain(found).collect();
-    if let Err(error) = history.change_suspects(replace).await.and(history.set_checked(&checked, &survey).await) {
+    if let Err(error) = history.change_suspects(replace).await.and(history.set_checked(&checked, &last_survey).await) {
         job.note(format!("the cluster cannot remember this check: {error}")).await;
     }
     Ok(())
+}
+
+async fn report_vanished(job: &Job, survey: &Survey) {
+    for (id, _) in &survey.vanished {
+        job.object_damaged(manifest::path(id, MANIFEST), "is missing").await;
+    }
+}
+
+/// Only the records show whether a prune has removed what went during the check.
+async fn survey_again(
+    job: &Job,
+    history: &History<impl Memory>,
+    first: &Survey,
+    verdicts: &Verdicts,
+) -> Result<Survey> {
+    let survey = history.survey(&job.bucket).await?;
+    report_vanished(job, &survey).await;
+    let is_back = |id: &String| survey.backups.iter().any(|it| it.id == *id && it.objects.contains_key(MANIFEST));
+    match first.backups.iter().find(|backup| !verdicts.contains_key(&backup.id) && is_back(&backup.id)) {
+        Some(backup) => Err(Error::Conflict(format!("the backup {} was away during the check", backup.id))),
+        None => Ok(survey),
+    }
+}
+
+fn damaged_in(verdicts: &Verdicts) -> impl Iterator<Item = String> {
+    verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::Damaged).map(|(name, _)| name.clone())
 }
 
 fn next_part(packs: &BTreeMap<String, Listed>, after: &str, share: f64) -> BTreeSet<String> {
@@ -124,19 +150,19 @@ fn next_part(packs: &BTreeMap<String, Listed>, after: &str, share: f64) -> BTree
     if part.is_empty() { packs.keys().next_back().cloned().into_iter().collect() } else { part }
 }
 
-/// Returns the IDs of those that are damaged.
-async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Result<Vec<String>> {
+async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Result<Verdicts> {
     let mut whole = Table::new(&job.scratch)?;
-    let mut damaged = Vec::new();
+    let mut verdicts = Verdicts::new();
     let listed = manifest::list_objects(&job.bucket).await?;
     for backup in backups.iter().filter(|backup| !is_removed(backup, &listed)) {
         let Some(is_intact) = check_backup(job, catalog, backup, &mut whole).await? else { continue };
         let summary = backup.summary();
         let state = if is_intact { summary.state } else { BackupState::Damaged };
-        damaged.extend((state == BackupState::Damaged).then(|| backup.id.clone()));
+        verdicts
+            .insert(backup.id.clone(), if state == BackupState::Damaged { Verdict::Damaged } else { Verdict::Whole });
         job.report(BackupReport::Backup(Backup { state, ..summary })).await;
     }
-    Ok(damaged)
+    Ok(verdicts)
 }
 
 /// A prune removes the manifest of a backup before its lists and its blocks.
@@ -157,15 +183,35 @@ pub(crate) async fn list_packs(job: &Job) -> Result<BTreeMap<String, Listed>> {
     Ok(packs)
 }
 
-/// Adds the good blocks to the catalog, and returns the packs that are damaged or unreadable. A pack that is not due is read only if
-/// its index does not fit.
+/// A prune at another peer copies the needed blocks to new packs before it removes one. Each further round needs such a removal.
+async fn check_all_packs(
+    job: &Job,
+    catalog: &Catalog,
+    mut unseen: BTreeMap<String, Listed>,
+    is_due: impl Fn(&String) -> bool,
+    distrust: impl AsyncFn(&String),
+) -> Result<Verdicts> {
+    let mut verdicts = Verdicts::new();
+    let mut seen = BTreeSet::new();
+    while !unseen.is_empty() {
+        let round = Vec::from_iter(unseen.keys().cloned());
+        verdicts.extend(check_packs(job, catalog, unseen, &is_due, &distrust).await?);
+        unseen = pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?;
+        let has_any_gone = round.iter().any(|name| !unseen.contains_key(name));
+        seen.extend(round);
+        unseen.retain(|name, _| has_any_gone && !seen.contains(name));
+    }
+    Ok(verdicts)
+}
+
+/// Adds the good blocks to the catalog. A pack that is not due is read only if its index does not fit.
 async fn check_packs(
     job: &Job,
     catalog: &Catalog,
     packs: BTreeMap<String, Listed>,
     is_due: impl Fn(&String) -> bool,
     distrust: impl AsyncFn(&String),
-) -> Result<BTreeSet<String>> {
+) -> Result<Verdicts> {
     let check = async |(name, listed): (String, Listed)| {
         let index = if is_due(&name) { None } else { catalog::read_index(job, &name).await? };
         let checked = match index.filter(|index| catalog::is_as_listed(job, index, listed)) {
@@ -181,13 +227,15 @@ async fn check_packs(
         };
         Ok::<_, Error>((name, listed, checked))
     };
-    let mut damaged = BTreeSet::new();
+    let mut verdicts = Verdicts::new();
     let mut checked = stream::iter(packs).map(check).buffered(PACKS_AT_ONCE);
     while let Some((name, listed, (good, is_whole))) = checked.try_next().await? {
-        damaged.extend((!is_whole).then(|| name.clone()));
+        if !is_whole || !good.is_empty() {
+            verdicts.insert(name.clone(), if is_whole { Verdict::Whole } else { Verdict::Damaged });
+        }
         catalog.add_listed(name, listed, false, &good)?;
     }
-    Ok(damaged)
+    Ok(verdicts)
 }
 
 /// Reads and hashes a pack, and reports what is wrong. Returns its good blocks, and whether it is free of damage. One that

@@ -421,7 +421,13 @@ async fn the_next_backup_replaces_an_encrypted_pack_that_has_lost_one_byte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_forgets_no_damage_of_objects_that_are_away() {
+async fn a_check_forgets_no_damage_whenever_the_location_goes_away() {
+    for millis in (0..200).step_by(10) {
+        check_while_going_away(millis).await;
+    }
+}
+
+async fn check_while_going_away(millis: u64) {
     let world = backed_up().await;
     let (pack, id) = (world.names(pack::FOLDER).await.remove(0), world.finished().await.remove(0));
     let list = manifest::path(&id, "pins-000001.json");
@@ -430,15 +436,22 @@ async fn a_check_forgets_no_damage_of_objects_that_are_away() {
     world.change(&pack, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
     let name = pack::name_in(&pack).unwrap().to_owned();
     world.history().change_suspects(|packs| packs.extend([name])).await.unwrap();
-    let (bucket, mut away) = (world.bucket(0), Vec::new());
-    for folder in ["backups", pack::FOLDER, index::FOLDER] {
-        for name in world.names(folder).await {
-            away.push((bucket.get(&name).await.unwrap().unwrap(), name.clone()));
-            bucket.delete(&name).await.unwrap();
+    let bucket = world.bucket(0);
+    let take_away = async {
+        tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+        let mut away = Vec::new();
+        for folder in ["backups", pack::FOLDER, index::FOLDER] {
+            for name in world.names(folder).await {
+                away.push((bucket.get(&name).await.unwrap().unwrap(), name.clone()));
+                bucket.delete(&name).await.unwrap();
+            }
         }
-    }
+        away
+    };
 
-    world.verify().await;
+    let (job, _reports) = world.job(10);
+    let history = world.history();
+    let (_can_fail, away) = futures::join!(verify::run(&job, &history, None), take_away);
     for (bytes, name) in away {
         bucket.put(&name, bytes).await.unwrap();
     }
