@@ -186,6 +186,7 @@ impl Node {
             let mut batch = Batch::new();
             turn.note_change(datastore, stored_root(datastore)?, &mut batch)?;
             batch.put(Table::BlockMeta, ROOT.to_vec(), root.to_bytes());
+            batch.put(Table::BlockMeta, saved::NOTED.to_vec(), root.to_bytes());
             datastore.write(batch)?;
             datastore.sync()?;
             saved::save(&node.own.folder, datastore).map_err(BlockError::from)

@@ -108,6 +108,25 @@ async fn the_files_outlive_a_lost_or_older_datastore() {
 }
 
 #[tokio::test]
+async fn only_a_tree_of_an_earlier_build_can_be_partial_without_the_file_of_its_root() {
+    for is_earlier in [false, true] {
+        let made = node();
+        make_directory(&made, "a").await;
+        drop(made.node);
+        std::fs::remove_file(made.folder.path().join("files-root")).expect("removed");
+        if is_earlier {
+            let mut batch = Batch::new();
+            batch.delete(Table::BlockMeta, b"files-noted".to_vec());
+            made.store.write(batch).and_then(|()| made.store.sync()).expect("written");
+        }
+
+        let again = reopen(made.folder, made.store.crash());
+
+        assert_eq!(again.folder.path().join("files-partial").exists(), is_earlier);
+    }
+}
+
+#[tokio::test]
 async fn a_corrupt_row_of_the_root_is_replaced_by_the_file() {
     let made = node();
     let root = make_directory(&made, "a").await;
