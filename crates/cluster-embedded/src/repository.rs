@@ -115,7 +115,8 @@ impl Repository {
         let is_better = |held: &Held| pin.status == IpfsPinStatus::Direct && held.status == IpfsPinStatus::Recursive;
         let is_pinned =
             held.is_some_and(|held| !held.is_damaged && (held.satisfies(depth_of(pin)) || is_better(&held)));
-        Ok(is_pinned && self.check(std::slice::from_ref(pin)).is_ok())
+        // A check would read below the blocks of a shard.
+        Ok(is_pinned && pin.status != IpfsPinStatus::Indirect && self.check(std::slice::from_ref(pin)).is_ok())
     }
 
     /// Keeps these roots, whatever becomes of their pins, until a request takes their place. That is durable after the next
@@ -135,10 +136,11 @@ impl Repository {
         let mut pins = Vec::new();
         for cid in roots {
             let held = self.pins.get(cid).map_err(BlockError::from)?;
-            // An imported shard has no row.
-            pins.extend(
-                held.filter(|it| it.depth.unwrap_or(0) == 0).map(|it| IpfsPin { cid: *cid, status: it.status }),
-            );
+            pins.extend(held.and_then(|held| match held.depth {
+                None | Some(0) => Some(IpfsPin { cid: *cid, status: held.status }),
+                Some(1) => Some(IpfsPin { cid: *cid, status: IpfsPinStatus::Indirect }),
+                Some(_) => None,
+            }));
         }
         self.keep(&pins)
     }
@@ -194,18 +196,13 @@ impl Repository {
         Ok(())
     }
 
-    /// Writes all of these pins at once, durably. All blocks of each must have been read before. A shard, which is `Indirect`, is only
-    /// [kept](Self::keep).
+    /// Writes all of these pins at once, durably. All blocks of each must have been read before. A shard is `Indirect`.
     ///
     /// # Errors
     /// When the disk reports an error. Nothing is pinned then.
     pub fn pin(&self, pins: &[IpfsPin]) -> Result<(), ConnectorError> {
         self.store.sync()?;
-        let rows: Vec<(Cid, i32)> = pins
-            .iter()
-            .filter(|pin| pin.status != IpfsPinStatus::Indirect)
-            .map(|pin| (pin.cid, depth_of(pin)))
-            .collect();
+        let rows: Vec<(Cid, i32)> = pins.iter().map(|pin| (pin.cid, depth_of(pin))).collect();
         self.pins.set_all(&rows).map_err(BlockError::from)?;
         self.keep(pins)?;
         Ok(self.imports.sync()?)
@@ -240,7 +237,7 @@ impl Repository {
 }
 
 fn depth_of(pin: &IpfsPin) -> i32 {
-    if pin.status == IpfsPinStatus::Direct { 0 } else { -1 }
+    Extent::of(pin.status).depth().map_or(-1, u32::cast_signed)
 }
 
 fn unreadable(error: &CarError) -> ConnectorError {
