@@ -37,8 +37,11 @@ pub trait Accounts: Send + Sync + 'static {
     }
 
     /// Whether this peer knows that the cluster has users, and has lost their records or gets none.
-    fn lacks_users(&self) -> bool {
-        false
+    ///
+    /// # Errors
+    /// When the records cannot be read.
+    fn lacks_users(&self) -> Result<bool, ClusterError> {
+        Ok(false)
     }
 
     /// Waits a moment for the changes that the connected members have acknowledged.

@@ -465,8 +465,9 @@ rpc_table! {
         // Open, because it is for peers that are not trusted.
         /// Where a peer stands with this one.
         Open unary StandingOf (PeerId) -> Standing = |c, peer| c.accounts.standing_of(peer);
+        // Open, because such a peer can have lost its trust too.
         /// Whether this peer knows that the cluster has users, without having them.
-        Trusted unary LacksUsers (()) -> bool = |c, ()| async move { Ok::<_, RpcError>(c.accounts.lacks_users()) };
+        Open unary LacksUsers (()) -> bool = |c, ()| async move { c.accounts.lacks_users() };
         /// What this peer knows of the sizes of CIDs.
         Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts.sizes(cids);
         /// What each user has pinned.

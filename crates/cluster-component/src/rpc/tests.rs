@@ -62,6 +62,7 @@ fn method_policies_match_the_reference() {
         "PinTracker.AwaitWritten",
         "Cluster.PinVersions",
         "Accounts.StandingOf",
+        "Accounts.LacksUsers",
         "Consensus.PublicMessage",
     ];
     let trusted = [
@@ -97,7 +98,6 @@ fn method_policies_match_the_reference() {
         "Cluster.UsedSettings",
         "Accounts.Has",
         "Accounts.TakeRecords",
-        "Accounts.LacksUsers",
         "Accounts.Sizes",
         "Accounts.RemovedTerms",
         "Accounts.RemovedRequests",

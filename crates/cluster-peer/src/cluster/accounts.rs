@@ -90,9 +90,8 @@ impl Accounts for MainCluster {
         }
     }
 
-    fn lacks_users(&self) -> bool {
-        let is_marked = self.users_mark.get().is_some_and(|mark| mark.load(Ordering::Relaxed));
-        is_marked && (self.config.follower_mode || self.awaits_first_pinset())
+    fn lacks_users(&self) -> Result<bool, ClusterError> {
+        Ok(self.has_users_mark() && (self.config.follower_mode || blocking(|| self.state.record(HAS_USERS))?.is_none()))
     }
 
     async fn await_changes(&self) {
@@ -137,6 +136,10 @@ impl MainCluster {
     /// Names the flag by which the APIs know that the cluster has users, also without their records. Call this before the start.
     pub fn set_users_mark(&self, mark: Arc<AtomicBool>) {
         self.users_mark.get_or_init(|| mark);
+    }
+
+    pub(super) fn has_users_mark(&self) -> bool {
+        self.users_mark.get().is_some_and(|mark| mark.load(Ordering::Relaxed))
     }
 
     pub(super) async fn usage_of_all(&self) -> Result<Vec<Usage>, ClusterError> {

@@ -179,6 +179,8 @@ pub struct MainCluster {
     awaited: Mutex<Option<BTreeSet<PeerId>>>,
     /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
+    /// Whether this peer had no pins at its start, or not yet those of its cluster.
+    has_begun_empty: AtomicBool,
     /// Whether the folder of this peer says that the cluster has users.
     users_mark: std::sync::OnceLock<Arc<AtomicBool>>,
     /// Whether the daemon answered when the last ping was sent.
@@ -280,6 +282,7 @@ impl MainCluster {
             awaited: Mutex::default(),
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
+            has_begun_empty: AtomicBool::new(false),
             users_mark: std::sync::OnceLock::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),

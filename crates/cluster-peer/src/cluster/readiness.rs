@@ -10,6 +10,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
+use cluster_types::account::HAS_USERS;
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::{Multiaddr, PeerId, PinsetDigest, TrackerStatus};
 use futures::future::join_all;
@@ -17,6 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The most members that are awaited.
@@ -124,14 +126,22 @@ impl MainCluster {
 
     /// Call this before clients can change the pinset. With a leader, the consensus is ready only when it has the pinset.
     pub(super) fn begin_to_await_pinset(&self) -> Result<(), ClusterError> {
+        let row = first_pinset::awaited(&*self.parts.store)?;
+        let is_empty = row.is_some() || self.state.is_empty()?;
+        self.has_begun_empty.store(is_empty, Ordering::Relaxed);
         if self.parts.consensus.leadership() != Leadership::EveryPeer {
             return Ok(());
         }
         self.arrival.send_replace(Arrival::Awaited);
-        let row = first_pinset::awaited(&*self.parts.store)?;
-        if row.is_some() || self.state.is_empty()? {
+        if is_empty {
+            let has_lost_records = row.is_none() && self.has_users_mark() && self.state.record(HAS_USERS)?.is_none();
             *self.awaited.lock() = Some(row.unwrap_or_default());
-            self.await_also(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
+            let mut members = Vec::from_iter(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
+            // Its trust in all of them can have been in these records.
+            if members.is_empty() && has_lost_records && !self.config.follower_mode {
+                members.extend(self.parts.network.remembered().into_iter().take(ASKED_MAX));
+            }
+            self.await_also(members);
             self.store_awaited()?;
         }
         Ok(())

@@ -22,6 +22,7 @@ use cluster_types::{Multiaddr, PeerId};
 use futures::future::{join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// What a peer says that its sponsors do not trust.
@@ -166,6 +167,8 @@ impl MainCluster {
             inquiry.received.insert(self.parts.rpc.me());
             let _its_worker_reports_it = self.load_settings();
         }
+        let reached = &BTreeSet::from_iter(self.known_members()) & &self.parts.network.connected();
+        inquiry.standing.has_users |= self.does_any_lack_users(&reached).await;
         inquiry.standing.lacks_records = inquiry.received.is_empty() && has_leader();
         inquiry.sponsors = Some(BTreeSet::new());
     }
@@ -178,7 +181,9 @@ impl MainCluster {
             Some(sponsors) => sponsors,
             None => self.find_sponsors(inquiry, addresses).await,
         };
-        let mut asked = BTreeSet::from_iter(self.known_members().into_iter().chain(sponsors.iter().copied()));
+        // It also awaits peers whose trust it has lost. Their records cannot be taken.
+        let members = self.trusted(self.known_members().into_iter().collect());
+        let mut asked = BTreeSet::from_iter(members.into_iter().chain(sponsors.iter().copied()));
         // Only the first round dials. After that, the host does.
         if inquiry.sponsors.is_some() {
             let connected = self.parts.network.connected();
@@ -253,7 +258,7 @@ impl MainCluster {
         let ask = |peer: &PeerId| {
             in_time(&**clock, ANSWERED_WITHIN, rpc.call::<Accounts::LacksUsers>(Target::Peer(*peer), ()))
         };
-        self.awaits_first_pinset() && join_all(peers.iter().map(ask)).await.contains(&Some(Ok(true)))
+        self.has_begun_empty.load(Ordering::Relaxed) && join_all(peers.iter().map(ask)).await.contains(&Some(Ok(true)))
     }
 
     /// What the connected peers say whose invitations this one can have missed.

@@ -192,6 +192,44 @@ fn proc_peers_that_join_a_restored_member_are_closed_while_the_one_with_the_user
 }
 
 #[test]
+fn proc_a_peer_that_joins_one_that_has_pins_and_has_lost_its_users_is_closed() {
+    for consensus in ["crdt", "raft"] {
+        let Some(machines) = Machines::new() else { return };
+        let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+        let founder = first.up(&["up", "--consensus", consensus], "");
+        first.until(&["health"], "ok\n", 1);
+        assert_eq!(first.run(ctl(), &["pin", "add", "--wait", "bafkqablimvwgy3y"]).code, 0);
+        drop(founder);
+        std::fs::write(first.service_json().with_file_name("has-users"), "").expect("written");
+        let command = first.up(&["up"], "");
+
+        let _joined = second.up(&Vec::from_iter(command.invitation().iter().map(String::as_str)), &first.secret());
+
+        until_refused(&second, &["pin", "ls"], "unauthorized");
+    }
+}
+
+#[test]
+fn proc_a_founder_that_has_lost_its_trust_in_the_members_waits_for_their_pinset() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, founder) = Admin::found(&first, "crdt");
+    let joined = start(&second, &admin.ok(&first, "peers invite")).until_up();
+    ["/p2p/", "has-users"].iter().for_each(|part| until_peerstore_has(&first, part));
+    drop((joined, founder));
+    keep_only_settings(&first);
+    let mut program = service();
+    program.env("CLUSTER_RESTAPI_BASICAUTHCREDENTIALS", "root:a-long-password");
+
+    let _restored = first.start(program, &["daemon"], "");
+
+    eventually(|| {
+        let health = Admin("root:a-long-password".into()).run(&first, "health").stdout;
+        if health.contains("no member that has the pinset has sent it") { Ok(()) } else { Err(health) }
+    });
+}
+
+#[test]
 fn proc_a_new_peer_that_has_reached_no_member_gets_no_admin_of_its_own_also_with_pins() {
     let Some(machines) = Machines::new() else { return };
     let host = Host::new(&machines, 1);
