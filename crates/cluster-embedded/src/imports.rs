@@ -199,7 +199,7 @@ impl Extent {
 }
 
 impl Import {
-    /// Whether a request takes its place: the shared one or that of a sharded root, or any for which the import has only supplied the content. One from
+    /// Whether a request takes its place: the shared one, or any for which the import has only supplied the content. One from
     /// before the import can have been removed while the peer was stopped.
     fn is_replaced_by(self, (owner, request): (&Owner, &Pin), has_caught_up: bool, now: Timestamp) -> bool {
         let covers = match self.extent {
@@ -208,7 +208,7 @@ impl Import {
             Extent::Recursive => request.max_depth < 0 && request.kind == PinType::Data,
         };
         let made_at = request.timestamp.unix_secs();
-        let counts = if *owner == Owner::SHARED || owner.as_sharded().is_some() {
+        let counts = if *owner == Owner::SHARED {
             // Both can be from one second. If it is settled, the request has come later.
             has_caught_up || made_at > self.at || self.is_settled && made_at == self.at
         } else {
@@ -338,14 +338,15 @@ mod tests {
         );
     }
 
+    /// That root can be another version of the content, which shares only some shards.
     #[test]
-    fn a_later_request_of_its_root_takes_the_place_of_an_imported_shard() {
+    fn a_later_request_of_a_root_does_not_take_the_place_of_an_imported_shard() {
         let import = Import { extent: Extent::Shard, at: 100, is_settled: true };
         let (owner, now) = (Owner::sharded(numbered_cid(2), numbered_cid(3)), Timestamp::from_unix(150, 0));
         let shard =
             Pin { kind: PinType::Shard, max_depth: 1, timestamp: now, ..Pin::new(numbered_cid(1), Default::default()) };
 
-        assert!(import.is_replaced_by((&owner, &shard), true, now));
+        assert!(!import.is_replaced_by((&owner, &shard), true, now));
     }
 
     #[test]
