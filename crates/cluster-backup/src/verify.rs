@@ -126,8 +126,9 @@ async fn survey_again(
     let survey = history.survey(&job.bucket).await?;
     report_vanished(job, &survey).await;
     let is_back = |id: &String| survey.backups.iter().any(|it| it.id == *id && it.objects.contains_key(MANIFEST));
-    match first.backups.iter().find(|backup| !verdicts.contains_key(&backup.id) && is_back(&backup.id)) {
-        Some(backup) => Err(Error::Conflict(format!("the backup {} was away during the check", backup.id))),
+    let skipped = first.backups.iter().map(|backup| &backup.id).filter(|id| !verdicts.contains_key(*id));
+    match skipped.chain(first.vanished.iter().map(|(id, _)| id)).find(|id| is_back(id)) {
+        Some(id) => Err(Error::Conflict(format!("the backup {id} was away during the check"))),
         None => Ok(survey),
     }
 }

@@ -459,3 +459,22 @@ async fn check_while_going_away(millis: u64) {
     assert!(world.create(1).await.unwrap().uploaded_bytes > 0);
     assert!(world.problems().await.concat().contains(&format!("the backups are damaged, such as {id}")));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_check_fails_if_a_backup_returns_that_it_has_missed() {
+    let world = backed_up().await;
+    let name = manifest::path(&world.finished().await[0], MANIFEST);
+    let bucket = world.bucket(0);
+    let bytes = bucket.get(&name).await.unwrap().unwrap();
+    bucket.delete(&name).await.unwrap();
+    let (job, mut reports) = world.job(10);
+    let put_back = async {
+        while !matches!(reports.recv().await, Some(Ok(cluster_types::backup::BackupReport::Object { .. }))) {}
+        bucket.put(&name, bytes).await.unwrap();
+    };
+
+    let history = world.history();
+    let checked = futures::join!(verify::run(&job, &history, None), put_back).0;
+
+    assert!(checked.unwrap_err().to_string().contains("was away during the check"));
+}
