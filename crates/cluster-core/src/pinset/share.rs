@@ -279,6 +279,7 @@ mod tests {
     use super::*;
     use cluster_types::PinOptions;
     use multihash::Multihash;
+    use std::cell::Cell;
     use std::collections::BTreeSet;
 
     fn pin(number: u64) -> Pin {
@@ -287,9 +288,22 @@ mod tests {
         Pin::new(Cid(cid::Cid::new_v1(0x55, hash)), everywhere)
     }
 
+    fn peer(number: u64) -> PeerId {
+        PeerId::from_multihash(Multihash::wrap(0, &number.to_be_bytes()).expect("short")).expect("an ID")
+    }
+
+    /// An ID decides the order of the pins, so each test has the same ones in each run.
+    fn next_peer() -> PeerId {
+        thread_local!(static COUNT: Cell<u64> = const { Cell::new(0) });
+        peer(COUNT.replace(COUNT.get() + 1))
+    }
+
     /// The same pin, allocated to this many other peers.
     fn among(peers: usize, pin: Pin) -> Pin {
-        Pin { allocations: (0..peers).map(|_| PeerId::random()).collect(), ..Pin::new(pin.cid, PinOptions::default()) }
+        Pin {
+            allocations: (0..peers).map(|number| peer(u64::MAX - number as u64)).collect(),
+            ..Pin::new(pin.cid, PinOptions::default())
+        }
     }
 
     fn counted<'a>(reach: Reach, pins: impl IntoIterator<Item = &'a Pin>) -> Ranks {
@@ -334,7 +348,7 @@ mod tests {
     fn each_peer_fills_its_space_with_different_pins() {
         let pins: Vec<(Pin, u64)> = (0..10_000).map(|n| (pin(n), 1 + n % 100)).collect();
         let total: u64 = pins.iter().map(|(_, size)| size).sum();
-        let new = || share(PeerId::random(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
+        let new = || share(next_peer(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
         let mut together = BTreeSet::new();
         for _ in 0..10 {
             let (held, used, rounds) = settled(&mut new(), &pins, total / 20);
@@ -354,7 +368,7 @@ mod tests {
         let made = |n| if peers(n) == 0 { pin(n) } else { among(peers(n), pin(n)) };
         let pins: Vec<(Pin, u64)> = (0..10_000).map(|n| (made(n), 1 + n % 7)).collect();
         let total: u64 = pins.iter().map(|(_, size)| size).sum();
-        let new = |reach| share(PeerId::random(), reach, pins.iter().map(|(pin, _)| pin));
+        let new = |reach| share(next_peer(), reach, pins.iter().map(|(pin, _)| pin));
         let held_by = |share: &Share| {
             [0, 1, 3]
                 .map(|count| pins.iter().filter(|(pin, _)| pin.allocations.len() == count && share.has(pin)).count())
@@ -380,7 +394,7 @@ mod tests {
 
     #[test]
     fn a_share_keeps_pins_allocated_by_name_and_drops_others_that_did_not_fit() {
-        let me = PeerId::random();
+        let me = next_peer();
         let mut share = share(me, Reach::ForAll, [&pin(1)]);
         let named = Pin { allocations: vec![me], ..Pin::new(pin(1).cid, PinOptions::default()) };
         assert!(share.has(&named) && !share.has(&pin(1)));
@@ -395,7 +409,7 @@ mod tests {
     fn a_share_keeps_some_pins_when_space_shrinks() {
         let pins: Vec<(Pin, u64)> = (0..6).map(|n| (pin(n), 10)).collect();
         for _ in 0..100 {
-            let mut share = share(PeerId::random(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
+            let mut share = share(next_peer(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
             let places = pins.iter().filter_map(|(pin, _)| share.place(pin)).collect();
             share.resume(places, 60, 6);
             assert!(share.adapt(Room { used: 60, max: 25 }, 6, false).is_lt());
@@ -408,7 +422,7 @@ mod tests {
     /// A restart with interrupted work must not drop most of the share.
     #[test]
     fn after_a_restart_a_share_keeps_held_pins_and_drops_the_excess() {
-        let (me, pins) = (PeerId::random(), (0..1_000).map(pin).collect::<Vec<_>>());
+        let (me, pins) = (next_peer(), (0..1_000).map(pin).collect::<Vec<_>>());
         let mut share = share(me, Reach::ForOthers, &pins);
         let held: Vec<&Pin> = pins.iter().filter(|pin| number(&me, &pin.cid) < u64::MAX / 4).collect();
         // This one was for all peers when it was pinned.
@@ -427,7 +441,7 @@ mod tests {
     #[test]
     fn a_full_share_makes_room_for_later_pins() {
         let pins: Vec<Pin> = (0..1_000).map(|n| among(2, pin(n))).collect();
-        let mut share = share(PeerId::random(), Reach::ForOthers, &pins);
+        let mut share = share(next_peer(), Reach::ForOthers, &pins);
         let held = |share: &Share| pins.iter().filter(|pin| share.has(pin)).count();
         let room = |used| Room { used, max: 1_000 };
         while share.adapt(room(held(&share) as u64 * 4), 1_000, true).is_ne() {}
@@ -445,7 +459,7 @@ mod tests {
         let made = |n| if n % 4 == 0 { pin(n) } else { among(1, pin(n)) };
         let pins: Vec<(Pin, u64)> = (0..60).map(|n| (made(n), 100)).collect();
         for _ in 0..100 {
-            let mut share = share(PeerId::random(), Reach::ForOthers, [&pins[0].0]);
+            let mut share = share(next_peer(), Reach::ForOthers, [&pins[0].0]);
             share.adapt(Room { used: 0, max: 3_000 }, 1, true);
             pins[1..].iter().for_each(|(pin, _)| share.count(pin));
             assert!(pins.iter().all(|(pin, _)| share.has(pin)));
@@ -461,7 +475,7 @@ mod tests {
     fn pins_that_can_never_fit_do_not_cost_the_space_of_others() {
         let pins: Vec<(Pin, u64)> = (0..60).map(|n| (pin(n), if n % 2 == 0 { 100 } else { 10_000 })).collect();
         for _ in 0..100 {
-            let mut share = share(PeerId::random(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
+            let mut share = share(next_peer(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
             assert_eq!(settled(&mut share, &pins, 4_000).1, 3_000, "{share:?}");
         }
     }
@@ -469,7 +483,7 @@ mod tests {
     /// A peer that joins a cluster knows no pins at first, then a few, and then all.
     #[test]
     fn a_pinset_that_arrives_gradually_is_not_mistaken_for_a_small_one() {
-        let (me, pins) = (PeerId::random(), (0..10_000).map(pin).collect::<Vec<_>>());
+        let (me, pins) = (next_peer(), (0..10_000).map(pin).collect::<Vec<_>>());
         let count = |share: &Share| pins.iter().filter(|pin| share.has(pin)).count();
         let room = |used| Room { used, max: 1_000 };
         let mut share = Share::new(me, Reach::ForOthers);
