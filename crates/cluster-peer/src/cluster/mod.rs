@@ -179,8 +179,8 @@ pub struct MainCluster {
     awaited: Mutex<Option<BTreeSet<PeerId>>>,
     /// The addresses of members, from the configuration.
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
-    /// Whether this peer had no pins at its start, or not yet those of its cluster.
-    has_begun_empty: AtomicBool,
+    /// The peers that this one has joined without a pinset, until they have said whether they lack users.
+    unasked: Mutex<BTreeSet<PeerId>>,
     /// Whether the folder of this peer says that the cluster has users.
     users_mark: std::sync::OnceLock<Arc<AtomicBool>>,
     /// Whether the daemon answered when the last ping was sent.
@@ -282,7 +282,7 @@ impl MainCluster {
             awaited: Mutex::default(),
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
-            has_begun_empty: AtomicBool::new(false),
+            unasked: Mutex::default(),
             users_mark: std::sync::OnceLock::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),

@@ -7,7 +7,7 @@ use cluster_component::backoff::Backoff;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
+use cluster_component::rpc::{Accounts, Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
 use cluster_types::account::HAS_USERS;
@@ -18,7 +18,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The most members that are awaited.
@@ -128,13 +127,18 @@ impl MainCluster {
     pub(super) fn begin_to_await_pinset(&self) -> Result<(), ClusterError> {
         let row = first_pinset::awaited(&*self.parts.store)?;
         let is_empty = row.is_some() || self.state.is_empty()?;
-        self.has_begun_empty.store(is_empty, Ordering::Relaxed);
+        if is_empty {
+            let known = self.named_contacts().into_iter().chain(self.parts.network.remembered());
+            self.unasked.lock().extend(known.filter(|peer| self.parts.consensus.trusts(peer)).take(ASKED_MAX));
+        }
         if self.parts.consensus.leadership() != Leadership::EveryPeer {
             return Ok(());
         }
         self.arrival.send_replace(Arrival::Awaited);
         if is_empty {
-            let has_lost_records = row.is_none() && self.has_users_mark() && self.state.record(HAS_USERS)?.is_none();
+            let has_lost_records = row.as_ref().is_none_or(BTreeSet::is_empty)
+                && self.has_users_mark()
+                && self.state.record(HAS_USERS)?.is_none();
             *self.awaited.lock() = Some(row.unwrap_or_default());
             let mut members = Vec::from_iter(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
             // Its trust in all of them can have been in these records.
@@ -248,6 +252,7 @@ impl MainCluster {
         // Before the members are listed: a pin that one of them sends meanwhile is not that of a founder.
         let has_pins = self.state.is_empty() == Ok(false);
         self.connect_contacts().await;
+        self.forget_outsiders().await;
         let members = self.sources_of_pinset().await;
         let with_address = Vec::from_iter(members.iter().copied().filter(|peer| self.has_address(peer)));
         let (witnesses, named): (Vec<_>, Vec<_>) =
@@ -262,6 +267,27 @@ impl MainCluster {
             return None;
         }
         Some(Arrival::of(&witnesses, has_pins, is_early))
+    }
+
+    /// A peer that has lost its trust awaits all that it remembers. Those that answer, and were not invited, have no pinset for it.
+    async fn forget_outsiders(&self) {
+        let Parts { clock, consensus, rpc, .. } = &self.parts;
+        let awaited = self.awaited.lock().clone().unwrap_or_default();
+        if awaited.iter().any(|peer| consensus.trusts(peer)) {
+            return;
+        }
+        let if_outsider = async |peer: PeerId| {
+            let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
+            match in_time(&**clock, ANSWER_MAX, asking).await? {
+                Ok(said) => (!said.is_invited).then_some(peer),
+                Err(error) => (error.is_unknown_call() || self.roster.is_follower(&peer)).then_some(peer),
+            }
+        };
+        let outsiders = Vec::from_iter(join_all(awaited.into_iter().map(if_outsider)).await.into_iter().flatten());
+        if !outsiders.is_empty() {
+            self.awaited.lock().iter_mut().for_each(|awaited| awaited.retain(|peer| !outsiders.contains(peer)));
+            let _this_run_remembers = self.store_awaited();
+        }
     }
 
     /// Followers can have the changes of a peer whose invitation has ended. A member that has begun without pins does not know of

@@ -13,16 +13,15 @@ use super::readiness::{ASKED_MAX, peers_in};
 use super::{MainCluster, Parts};
 use cluster_component::component::{CatchUp, Leadership};
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Accounts, RpcErrorKind, Target};
+use cluster_component::rpc::{Accounts, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_types::account::HAS_USERS;
 use cluster_types::admission::{RecordedTrust, Standing};
 use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Multiaddr, PeerId};
-use futures::future::{join, join_all};
+use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// What a peer says that its sponsors do not trust.
@@ -122,6 +121,7 @@ impl MainCluster {
                 Leadership::EveryPeer => self.ask_members(&mut inquiry, addresses).await,
                 _ => self.ask_leader(&mut inquiry).await,
             }
+            inquiry.standing.has_users |= self.does_any_lack_users().await;
             inquiry.answered_at = self.parts.clock.now().mono;
         }
         *self.settled_standing.lock() = (!inquiry.is_starting()).then_some(inquiry.standing);
@@ -167,8 +167,6 @@ impl MainCluster {
             inquiry.received.insert(self.parts.rpc.me());
             let _its_worker_reports_it = self.load_settings();
         }
-        let reached = &BTreeSet::from_iter(self.known_members()) & &self.parts.network.connected();
-        inquiry.standing.has_users |= self.does_any_lack_users(&reached).await;
         inquiry.standing.lacks_records = inquiry.received.is_empty() && has_leader();
         inquiry.sponsors = Some(BTreeSet::new());
     }
@@ -193,9 +191,7 @@ impl MainCluster {
         if !is_starting && !inquiry.standing.is_untrusted && self.is_accepted(inquiry) {
             asked.clear();
         }
-        let asking = join_all(asked.iter().map(|peer| self.ask_for_records(*peer)));
-        let (replies, has_heard_of_users) = join(asking, self.does_any_lack_users(&asked)).await;
-        inquiry.standing.has_users |= has_heard_of_users;
+        let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
         inquiry.standing.lacks_records =
             is_starting && replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
         let trust = self.recorded_trust().unwrap_or_default();
@@ -250,15 +246,23 @@ impl MainCluster {
         self.pin_log.set_untrusted(is_untrusted);
     }
 
-    /// A member that has lost its records, or a follower, can be the only one that a new peer reaches. Peers with a pinset do not
-    /// ask, because the folder of that one can be from another cluster.
-    async fn does_any_lack_users(&self, peers: &BTreeSet<PeerId>) -> bool {
-        let Parts { clock, rpc, .. } = &self.parts;
-        let rpc = rpc.patient();
-        let ask = |peer: &PeerId| {
-            in_time(&**clock, ANSWERED_WITHIN, rpc.call::<Accounts::LacksUsers>(Target::Peer(*peer), ()))
+    /// A member that has lost its records, or a follower, can be the only one that a new peer reaches. A peer that joins this one is
+    /// not asked, because its folder can be from another cluster.
+    async fn does_any_lack_users(&self) -> bool {
+        let Parts { clock, network, rpc, .. } = &self.parts;
+        let mut asked = self.unasked.lock().clone();
+        if !asked.is_empty() {
+            asked = &asked & &network.connected();
+        }
+        let ask = async |peer: PeerId| {
+            let asking = rpc.call::<Accounts::LacksUsers>(Target::Peer(peer), ());
+            let answer = in_time(&**clock, ANSWERED_WITHIN, asking).await;
+            if answer.as_ref().is_some_and(|answer| answer.as_ref().err().is_none_or(RpcError::is_unknown_call)) {
+                self.unasked.lock().remove(&peer);
+            }
+            answer == Some(Ok(true))
         };
-        self.has_begun_empty.load(Ordering::Relaxed) && join_all(peers.iter().map(ask)).await.contains(&Some(Ok(true)))
+        join_all(asked.into_iter().map(ask)).await.contains(&true)
     }
 
     /// What the connected peers say whose invitations this one can have missed.

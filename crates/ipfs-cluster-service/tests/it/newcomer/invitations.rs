@@ -210,6 +210,23 @@ fn proc_a_peer_that_joins_one_that_has_pins_and_has_lost_its_users_is_closed() {
 }
 
 #[test]
+fn proc_a_folder_from_a_cluster_with_users_does_not_close_the_peer_that_it_joins() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let founder = first.up(&["up"], "");
+    let command = founder.invitation();
+    std::fs::create_dir(second.service_json().parent().expect("a folder")).expect("created");
+    std::fs::write(second.service_json().with_file_name("has-users"), "").expect("written");
+
+    let _joined = second.up(&Vec::from_iter(command.iter().map(String::as_str)), &first.secret());
+
+    first.until(&["peers", "ls"], "Sees 1 other peer", 2);
+    assert_eq!(first.run(ctl(), &["pin", "add", "--wait", "bafkqablimvwgy3y"]).code, 0);
+    first.until(&["health"], "ok\n", 1);
+    until_refused(&second, &["pin", "ls"], "unauthorized");
+}
+
+#[test]
 fn proc_a_founder_that_has_lost_its_trust_in_the_members_waits_for_their_pinset() {
     let Some(machines) = Machines::new() else { return };
     let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
