@@ -106,6 +106,14 @@ impl Bucket {
         Ok(self.get(name).await?.map(|stored| self.unseal(stored)))
     }
 
+    /// The same for one that was written with this size. Further bytes are damage, and would cost its last chunk.
+    pub(crate) async fn read_up_to(&self, name: &str, size: u64) -> Result<Option<Plain>> {
+        let Some(stored) = self.get(name).await? else { return Ok(None) };
+        let end = stored.len().min(usize::try_from(size).unwrap_or(usize::MAX));
+        let plain = self.unseal(stored.slice(..end));
+        Ok(Some(Plain { is_damaged: plain.is_damaged || end < stored.len(), ..plain }))
+    }
+
     /// A range of that content, in which damaged bytes are wrong or missing. `size` is that of the object.
     pub(crate) async fn read_range(&self, name: &str, size: u64, range: Range<u64>) -> Result<Option<Bytes>> {
         let get = async |range: Range<u64>| match range.start..range.end.min(size) {

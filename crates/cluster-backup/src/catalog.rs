@@ -86,11 +86,12 @@ impl Catalog {
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
-            let (entries, _) = match purpose {
-                Purpose::Prune => entries_of(job, &name).await?,
-                _ => job.unless_damaged(entries_of(job, &name).await).await?.unwrap_or_default(),
+            let (index, _) = match purpose {
+                Purpose::Prune => index_of(job, &name).await?,
+                _ => job.unless_damaged(index_of(job, &name).await).await?.unwrap_or_default(),
             };
-            catalog.add_listed(name, listed, true, &entries)?;
+            let size = listed.size.min(index.pack_bytes_max());
+            catalog.add_listed(name, Listed { size, ..listed }, true, &index.entries_within(size))?;
         }
         Ok(catalog)
     }
@@ -104,7 +105,7 @@ impl Catalog {
     ) -> Result<()> {
         let Listed { size, modified } = listed;
         let number = self.add_pack(Pack { name, size, modified, is_unreliable, ..Pack::default() });
-        entries.iter().filter(|entry| entry.range().end <= size).try_for_each(|entry| self.add(number, entry))
+        entries.iter().try_for_each(|entry| self.add(number, entry))
     }
 
     pub(crate) fn add_pack(&self, pack: Pack) -> u32 {
@@ -210,12 +211,12 @@ fn key_of_copy(cid: &Cid, copy: u8) -> Vec<u8> {
 }
 
 /// The blocks that a pack should have, by its index or else by its own bytes, and whether these are all.
-pub(crate) async fn entries_of(job: &Job, name: &str) -> Result<(Vec<Entry>, bool)> {
+pub(crate) async fn index_of(job: &Job, name: &str) -> Result<(Index, bool)> {
     if let Some(index) = read_index(job, name).await? {
-        return Ok((index.entries, true));
+        return Ok((index, true));
     }
     let (entries, damage) = pack::scan(&job.bucket.read(&pack::path(name)).await?.unwrap_or_default().bytes);
-    Ok((entries, damage.is_none()))
+    Ok((Index { entries, stored_bytes: None }, damage.is_none()))
 }
 
 /// `None`: it is missing, damaged or unreadable. Its pack says the same.

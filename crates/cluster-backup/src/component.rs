@@ -296,9 +296,8 @@ impl BackupComponent {
             Task::Ordered(BackupOrder::List, _) => {
                 let survey = history.survey(&job.bucket).await?;
                 let damaged = survey.damaged(&history.read().await?);
-                for backup in survey.backups {
-                    let mut summary = backup.summary();
-                    if damaged.contains(&backup.id) {
+                for mut summary in survey.summaries() {
+                    if damaged.contains(&summary.id) {
                         summary.state = BackupState::Damaged;
                     }
                     job.report(BackupReport::Backup(summary)).await;

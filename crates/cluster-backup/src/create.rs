@@ -186,7 +186,9 @@ async fn retire_suspects(job: &Job, history: &History<impl Memory>) -> Result<BT
         if let Some(name) = marked.union(&suspects).find(|name| packs.contains_key(*name) && !judged.contains(*name)) {
             history.await_check(&format!("{} is damaged", pack::path(name))).await?;
         }
-        for name in suspects.difference(&marked).filter(|name| packs.contains_key(*name)) {
+        // One that is away can return, and is no better then.
+        let own = remembered.suspects(&history.place);
+        for name in suspects.difference(&marked).filter(|name| packs.contains_key(*name) || own.contains(*name)) {
             retired::retire_as_damaged(&job.bucket, name).await?;
         }
     }

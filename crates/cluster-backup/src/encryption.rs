@@ -110,6 +110,12 @@ pub(crate) fn fits(stored: u64, content: u64) -> bool {
     stored.checked_sub(content + content.div_ceil(CHUNK_BYTES) * TAG_BYTES).is_some_and(|it| HEADER_BYTES.contains(&it))
 }
 
+/// How many of its `content` bytes can be decrypted, if an object of the size `stored` is cut to the size `left`.
+pub(crate) fn bytes_before_cut(content: u64, stored: u64, left: u64) -> u64 {
+    let header = stored.saturating_sub(content + content.div_ceil(CHUNK_BYTES) * TAG_BYTES);
+    if left < stored { left.saturating_sub(header) / STORED_CHUNK_BYTES * CHUNK_BYTES } else { content }
+}
+
 /// A seek to the first byte of a chunk would read the last chunk too, unless the reader is in that chunk already.
 fn read_chunk(reader: &mut StreamReader<Reader<'_>>, start: u64, chunk: &mut [u8]) -> io::Result<()> {
     reader.seek(SeekFrom::Start(start + 1))?;

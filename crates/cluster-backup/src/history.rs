@@ -13,7 +13,8 @@
 //! backup/restorable            the pins without a copy whose content the backups have
 //! ```
 //!
-//! All values are JSON. PLACE is a hash of how a peer reaches a location. Places with a record of the same latest backup stand for
+//! All values are JSON. PLACE is a hash of how a peer's configuration names a location. An endpoint from the variables or the files of
+//! AWS is no part of it, because by these each peer can reach one bucket at its own server. Places with a record of the same latest backup stand for
 //! the same location, and each backup carries their records over to its own. From then on, those count for the location. The
 //! older ones stay at their place, because it can be a copy that still has the backups. So a job changes another place only
 //! while a backup of that one is running in its location. A location and its copies are one *series*: only a backup of the same
@@ -592,6 +593,18 @@ impl Survey {
     pub(crate) fn damaged(&self, remembered: &Remembered) -> Vec<String> {
         let is_listed = |id: &str| self.backups.iter().any(|backup| backup.id == id);
         Vec::from_iter(remembered.damaged_at(&self.places[0], is_listed))
+    }
+
+    /// All backups in their order. Those that have vanished are damaged.
+    pub(crate) fn summaries(&self) -> Vec<Backup> {
+        let is_listed = |id: &String| self.backups.iter().any(|backup| backup.id == *id);
+        let gone = self.vanished.iter().filter(|(id, _)| !is_listed(id)).map(|(id, sequence)| {
+            let backup = Stored { id: id.clone(), objects: BTreeMap::new(), manifest: Some(Err(Flaw::Missing)) };
+            (*sequence, backup.summary())
+        });
+        let mut all = Vec::from_iter(self.backups.iter().map(|it| (it.sequence(), it.summary())).chain(gone));
+        all.sort_by_key(|(sequence, _)| *sequence);
+        all.into_iter().map(|(_, backup)| backup).collect()
     }
 
     pub(crate) fn is_ours(&self) -> bool {

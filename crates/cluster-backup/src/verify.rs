@@ -244,7 +244,8 @@ async fn check_packs(
 pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, bool)> {
     let index = job.unless_damaged(job.bucket.read(&index::path(name)).await).await?.flatten();
     let index = index.map(|plain| index::decode(&plain.bytes));
-    let plain = match job.unless_damaged(job.bucket.read(&pack::path(name)).await).await? {
+    let size = index.as_ref().and_then(Option::as_ref).map_or(u64::MAX, index::Index::pack_bytes_max);
+    let plain = match job.unless_damaged(job.bucket.read_up_to(&pack::path(name), size).await).await? {
         Some(Some(plain)) => plain,
         Some(None) if pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?.contains_key(name) => {
             job.object_damaged(pack::path(name), "is listed, and the server does not find it").await;

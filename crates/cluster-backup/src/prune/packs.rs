@@ -106,9 +106,9 @@ impl Removal<'_> {
     async fn blocks_to_copy(&mut self, number: u32) -> Result<Vec<Entry>> {
         let mut blocks = Vec::new();
         let mut own_bytes = 0;
-        let (entries, are_all) = catalog::entries_of(self.job, &self.name_of(number)).await?;
+        let (index, are_all) = catalog::index_of(self.job, &self.name_of(number)).await?;
         self.unlisted.extend((!are_all).then_some(number));
-        for entry in entries {
+        for entry in index.entries {
             let Some(first) = self.catalog.get(entry.cid)? else { continue };
             if self.needed.get(&catalog::key(&entry.cid))?.is_none() {
                 continue;
@@ -153,7 +153,8 @@ impl Removal<'_> {
     async fn copy(&mut self, packer: &Packer<'_>, number: u32) -> Result<bool> {
         let job = self.job;
         let entries = self.blocks_to_copy(number).await?;
-        let bytes = match job.unless_damaged(job.bucket.read(&self.catalog.path_of(number)).await).await? {
+        let size = self.catalog.packs()[number as usize].size;
+        let bytes = match job.unless_damaged(job.bucket.read_up_to(&self.catalog.path_of(number), size).await).await? {
             Some(read) => read.ok_or_else(|| self.changed(number))?.bytes,
             None => Default::default(),
         };

@@ -1,6 +1,7 @@
 //! Objects change, shrink and vanish.
 
 use super::world::{AWAITED, World, block, pin};
+use crate::catalog::{Catalog, Purpose};
 use crate::manifest::{self, MANIFEST, STARTED};
 use crate::retention::Retention;
 use crate::{index, pack, verify};
@@ -477,4 +478,58 @@ async fn a_check_fails_if_a_backup_returns_that_it_has_missed() {
     let checked = futures::join!(verify::run(&job, &history, None), put_back).0;
 
     assert!(checked.unwrap_err().to_string().contains("was away during the check"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bytes_after_an_encrypted_pack_are_damage_and_cost_no_block() {
+    let world = World::with(&[1, 2, 3]).encrypted();
+    world.create(1).await.unwrap();
+    let name = world.names(pack::FOLDER).await.remove(0);
+
+    world.change(&name, |bytes| bytes.push(0)).await;
+
+    assert_eq!((world.read_back().await, world.verify().await), (1, (vec![name], vec![Complete])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_block_of_the_last_chunk_of_a_cut_encrypted_pack_is_in_the_catalog() {
+    let world = World::with(&[1]).encrypted();
+    world.create(1).await.unwrap();
+    let name = world.names(pack::FOLDER).await.remove(0);
+    world.change(&name, |bytes| bytes.truncate(bytes.len() - 1)).await;
+    let (job, _reports) = world.job(0);
+
+    let catalog = Catalog::load(&job, Purpose::Restore).await.unwrap();
+
+    let cut = catalog.packs().iter().find(|it| pack::path(&it.name) == name).cloned().unwrap();
+    assert_eq!(cut.data_bytes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspect_pack_that_is_away_during_a_backup_is_not_relied_on_when_it_is_back() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.remove(0);
+    let bytes = world.bucket(0).get(&name).await.unwrap().unwrap();
+    let suspect = pack::name_in(&name).unwrap().to_owned();
+    world.history().change_suspects(|packs| packs.extend([suspect.clone()])).await.unwrap();
+    world.bucket(0).delete(&name).await.unwrap();
+
+    world.create(1).await.unwrap();
+    world.bucket(0).put(&name, bytes).await.unwrap();
+
+    assert!(crate::retired::check(&world.bucket(0), &[suspect]).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_has_vanished_is_listed_as_damaged() {
+    let world = backed_up().await;
+    let gone = world.names("backups").await;
+    world.create(1).await.unwrap();
+    for name in gone {
+        world.bucket(0).delete(&name).await.unwrap();
+    }
+
+    let listed = world.history().survey(&world.bucket(0)).await.unwrap().summaries();
+
+    assert_eq!(Vec::from_iter(listed.iter().map(|backup| backup.state)), [Damaged, Complete]);
 }
