@@ -20,7 +20,7 @@ pub(super) const ANSWERS_AFTER_LEAVING: Duration = Duration::from_secs(2);
 /// Why a member does not accept a drain order.
 #[derive(Debug)]
 pub(super) enum DrainRefused {
-    /// It runs an earlier version, or the reference.
+    /// It runs an earlier version or the reference, or is a follower, which takes no orders.
     Cannot,
     /// It has moved to another cluster.
     IsElsewhere,
@@ -32,7 +32,9 @@ impl From<DrainRefused> for ClusterError {
     fn from(refused: DrainRefused) -> Self {
         match refused {
             DrainRefused::Cannot => Self::Invalid(
-                "that peer cannot be drained: it runs an earlier version, or Go IPFS Cluster. Update it first".into(),
+                "that peer cannot be drained: it is a follower, or runs an earlier version or Go IPFS Cluster. Update it \
+                 first, or remove it with `peers rm`"
+                    .into(),
             ),
             DrainRefused::IsElsewhere => Self::OtherCluster,
             DrainRefused::Failed(error) => error,
@@ -106,6 +108,9 @@ impl MainCluster {
         }
         if order.is_none() && self.roster.has_left(&peer).await.map_err(DrainRefused::Failed)? {
             return self.progress_of_gone(peer).await.map_err(DrainRefused::Failed);
+        }
+        if order.is_some() && self.roster.is_follower(&peer) {
+            return Err(DrainRefused::Cannot);
         }
         let asked = async {
             match order {

@@ -240,6 +240,21 @@ fn a_follower_adds_no_peers_but_lets_new_peers_join_through_it() {
 }
 
 #[test]
+fn the_pins_of_a_running_follower_move_before_it_is_removed() {
+    let cluster = Cluster::with(vec![setup(1, 1), Setup { follows: true, ..setup(1, 1) }]);
+    let follower = cluster.id(1);
+    cluster.pin_at(0, 1, follower);
+    cluster.run(10);
+    assert_eq!(cluster.stored(0, 1).expect("a pin").allocations, [follower]);
+
+    cluster.ask(0, move |c| async move { c.peer_remove(follower).await }).expect("it is being removed");
+    cluster.run(120);
+
+    assert_eq!(cluster.stored(0, 1).expect("a pin").allocations, [cluster.id(0)]);
+    assert!(!cluster.members(0).contains(&follower));
+}
+
+#[test]
 fn a_raft_peer_is_not_removed_while_the_others_would_have_no_majority() {
     let mut cluster = Cluster::of(3, &Setup { raft: Some(super::raft::founded_by(3)), ..setup(1, 1) });
     let [running, stopped] = [1, 2].map(|number| cluster.id(number));
