@@ -189,6 +189,11 @@ impl Extent {
         }
     }
 
+    /// The same, as a pin has it.
+    pub(crate) fn max_depth(self) -> i32 {
+        self.depth().map_or(-1, u32::cast_signed)
+    }
+
     fn letter(self) -> &'static str {
         match self {
             Self::Direct => "d",

@@ -237,7 +237,7 @@ impl Repository {
 }
 
 fn depth_of(pin: &IpfsPin) -> i32 {
-    Extent::of(pin.status).depth().map_or(-1, u32::cast_signed)
+    Extent::of(pin.status).max_depth()
 }
 
 fn unreadable(error: &CarError) -> ConnectorError {

@@ -96,7 +96,7 @@ impl Node {
         })?;
         self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, given_up, root))?;
         self.own.imports.to_keep()?.try_for_each(&mut *root)?;
-        self.files_to_keep()?.map_or(Ok(()), root)
+        self.files_to_keep()?.into_iter().try_for_each(root)
     }
 }
 

@@ -91,18 +91,26 @@ impl CheckPass for Pass {
         self.node.verify(pin, pace, Some(self.checked.clone())).await.map(Some)
     }
 
+    fn imported(&self) -> Vec<Pin> {
+        let pin = |(root, extent): (Cid, Extent)| Pin {
+            max_depth: extent.max_depth(),
+            ..Pin::new(root, PinOptions::default())
+        };
+        self.node.own.imports.all().into_iter().map(pin).collect()
+    }
+
     /// The store notes the damaged blocks. Not every missing one is lost, so the searches for warnings decide.
     async fn verify_unpinned(&self, pace: Option<Pace>) -> Vec<String> {
         let node = &self.node;
         let mut problems = Vec::new();
         let files = node.blocking(|node| stored_root(&*node.own.datastore).map_err(BlockError::from)).await;
-        let files = files.ok().flatten().map(|root| (root, Extent::Recursive));
-        for (root, extent) in node.own.imports.all().into_iter().chain(files) {
-            let max_depth = extent.depth().map_or(-1, u32::cast_signed);
-            let read = self.verify(&Pin { max_depth, ..Pin::new(root, PinOptions::default()) }, pace.clone()).await;
-            problems
-                .extend(read.err().filter(|_| problems.is_empty()).map(|error| format!("cannot read {root}: {error}")));
+        if let Ok(Some(root)) = files
+            && let Err(error) = self.verify(&Pin::new(root, PinOptions::default()), pace).await
+        {
+            problems.push(format!("cannot read {root}: {error}"));
         }
+        // Absent blocks can have arrived, and are lost if they vanish from now on.
+        node.doubt_files();
         let searched = node.blocking(|node| node.trace_files().and(node.trace_imports())).await;
         problems.extend(searched.err().map(|error| error.to_string()));
         problems.extend(node.files_warning().into_iter().chain(node.own.imports.warning(node.store.damages())));

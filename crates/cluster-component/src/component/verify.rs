@@ -19,8 +19,13 @@ pub trait CheckPass: Send + Sync {
     /// When the daemon cannot be asked.
     async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError>;
 
-    /// Reads and hashes what the daemon keeps for its users without a pin, and returns what is wrong with it, one sentence each.
-    /// Damage is also one of its [warnings](super::IpfsConnector::warnings). By default there is nothing to read.
+    /// The roots that the daemon keeps without a pin, in their order, for [`verify`](Self::verify).
+    fn imported(&self) -> Vec<Pin> {
+        Vec::new()
+    }
+
+    /// Call this after these. Reads and hashes what else the daemon keeps for its users, and returns what is wrong with any of
+    /// that, one sentence each. Damage is also one of its [warnings](super::IpfsConnector::warnings).
     async fn verify_unpinned(&self, _pace: Option<Pace>) -> Vec<String> {
         Vec::new()
     }

@@ -1,7 +1,7 @@
 //! Reports damage in the mutable file system. It is no pin, so no status shows that, and nothing repairs it.
 //!
-//! `files cp` only links to content, so a missing block need not be lost. A file says that the tree can have such links, and lists the
-//! blocks that are known to be lost. It is no row, because it must outlive the index. Without it, all blocks were stored.
+//! `files cp` only links to content, so a missing block need not be lost. A file lists the blocks that were absent when they were linked,
+//! and every other missing block is lost. The list is no row, because it must outlive the index. An old or a missing list hides no loss.
 
 use super::stored_root;
 use crate::node::Node;
@@ -9,14 +9,15 @@ use crate::store::{BlockError, Root};
 use cluster_component::file;
 use cluster_types::Cid;
 use dag::links::Walk;
-use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
-const PARTIAL: &str = "files-partial";
+/// That list.
+const ABSENT: &str = "files-absent";
 
-/// The most lost blocks that are listed, in about 6 MB. The index knows the others, until it is rebuilt.
-const LOST_MAX: usize = 100_000;
+/// Marks a tree of an earlier build, until the first search has made its list. It can list blocks that are known to be lost.
+const PARTIAL: &str = "files-partial";
 
 /// The result of the last search.
 #[derive(Default)]
@@ -27,70 +28,81 @@ pub(crate) struct FilesDamage {
     lost: Option<Cid>,
 }
 
+/// What these two files have, if they exist.
+struct Noted {
+    absent: Option<BTreeSet<Cid>>,
+    partial: Option<BTreeSet<Cid>>,
+}
+
+/// The blocks at which a walk over a tree cannot go on.
 #[derive(Default)]
-struct Found {
+struct Gaps {
     lost: BTreeSet<Cid>,
-    /// Whether blocks are missing that can never have been stored.
-    is_partial: bool,
+    absent: BTreeSet<Cid>,
 }
 
 /// For a tree of which it is unknown what was stored.
-pub(super) fn note_partial(folder: &Path) -> std::io::Result<()> {
+pub(super) fn note_partial(folder: &Path) -> io::Result<()> {
     let path = folder.join(PARTIAL);
-    if path.try_exists()? { Ok(()) } else { file::replace(&path, b"", file::PRIVATE) }
+    if path.try_exists()? { Ok(()) } else { write_list(&path, &BTreeSet::new()) }
 }
 
 impl Node {
     /// Call this before the tree at `root` gets a link to content, in the turn of that change.
     pub(super) fn note_link(&self, root: Cid, linked: Cid) -> Result<(), BlockError> {
-        if self.noted_losses()?.is_some() || self.first_missing(linked, None, None)?.is_none() {
+        let missing = self.missing_below(&BTreeSet::from([linked]))?;
+        if missing.is_empty() {
             return Ok(());
         }
-        self.note_losses(&self.search_files(root, None)?.lost)
+        let noted = self.noted()?;
+        let Gaps { lost, mut absent } = self.search_files(root, &noted)?;
+        absent.extend(missing.into_keys().filter(|cid| !lost.contains(cid)));
+        self.note_absent(&noted, &absent)
     }
 
     /// What a collection must keep of the tree. Below a block that was stored and is missing, that is unknown.
-    pub(crate) fn files_to_keep(&self) -> Result<Option<Root>, BlockError> {
-        let Some(root) = stored_root(&*self.own.datastore)? else { return Ok(None) };
-        let can_lack_blocks = match self.noted_losses()? {
-            Some(noted) if noted.is_empty() => self.store.knows(&root)?,
-            Some(noted) => self.search_files(root, Some(&noted))?.lost.is_empty(),
-            None => false,
-        };
-        Ok(Some(if can_lack_blocks { Root::Wanted(*root, None) } else { Root::Pinned(*root, None) }))
+    pub(crate) fn files_to_keep(&self) -> Result<Vec<Root>, BlockError> {
+        let Some(root) = stored_root(&*self.own.datastore)? else { return Ok(Vec::new()) };
+        let noted = self.noted()?;
+        if !noted.exists() {
+            return Ok(vec![Root::Pinned(*root, None)]);
+        }
+        let gaps = self.search_files(root, &noted)?;
+        let mut roots = vec![if gaps.lost.is_empty() { Root::Wanted(*root, None) } else { Root::Pinned(*root, None) }];
+        if !self.update_list(root, &noted, &gaps)? {
+            // A listed block that has arrived shows which others are absent, also after a change has replaced it.
+            roots.extend(noted.absent.iter().flatten().map(|cid| Root::Wanted(**cid, None)));
+        }
+        Ok(roots)
     }
 
-    /// Searches after a start, after new damage, as long as there is any, and after changes of a tree that can be partial.
+    /// Searches after a start, after new damage, as long as there is any, and after changes of a tree with absent blocks.
     pub(crate) fn trace_files(&self) -> Result<(), BlockError> {
         let damages = Some(self.store.damages());
         let Some(root) = stored_root(&*self.own.datastore)? else { return Ok(()) };
-        let noted = self.noted_losses()?;
         let last = self.own.files_damage.lock();
-        if last.damages == damages && last.lost.is_none() && (noted.is_none() || last.root == Some(root)) {
+        if last.damages == damages && last.lost.is_none() && (last.root == Some(root) || !self.noted()?.exists()) {
             return Ok(());
         }
         drop(last);
-        let found = self.search_files(root, noted.as_ref())?;
+        let noted = self.noted()?;
+        let gaps = self.search_files(root, &noted)?;
+        let lost = gaps.lost.first().copied();
         // After a change, a collection can have removed blocks of this root.
-        let is_current = || Ok::<_, BlockError>(stored_root(&*self.own.datastore)? == Some(root));
-        let lost = found.lost.first().copied();
         if let Some(cid) = lost
-            && !is_current()?
+            && stored_root(&*self.own.datastore)? != Some(root)
             && !self.store.knows(&cid)?
         {
             return Ok(());
         }
-        if let (Some(noted), Ok(_turn)) = (noted, self.own.editing.try_lock())
-            && is_current()?
-        {
-            if lost.is_none() && !found.is_partial {
-                let _the_next_start_retries = std::fs::remove_file(self.own.folder.join(PARTIAL));
-            } else if found.lost != noted {
-                let _the_next_search_retries = self.note_losses(&found.lost);
-            }
-        }
+        self.update_list(root, &noted, &gaps)?;
         *self.own.files_damage.lock() = FilesDamage { damages, root: Some(root), lost };
         Ok(())
+    }
+
+    /// Makes the next call of [`trace_files`](Self::trace_files) search.
+    pub(crate) fn doubt_files(&self) {
+        self.own.files_damage.lock().damages = None;
     }
 
     pub(crate) fn files_warning(&self) -> Option<String> {
@@ -102,39 +114,80 @@ impl Node {
         })
     }
 
-    /// `None`: the tree cannot be partial.
-    fn noted_losses(&self) -> Result<Option<BTreeSet<Cid>>, BlockError> {
-        match std::fs::read(self.own.folder.join(PARTIAL)) {
-            Ok(bytes) => {
-                Ok(Some(String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect()))
-            }
+    fn noted(&self) -> Result<Noted, BlockError> {
+        let read = |name| match std::fs::read(self.own.folder.join(name)) {
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).lines().flat_map(str::parse).collect())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(BlockError::Io(format!("{PARTIAL}: {error}"))),
+            Err(error) => Err(BlockError::Io(format!("{name}: {error}"))),
+        };
+        // The list is written before the mark is removed.
+        let partial = read(PARTIAL)?;
+        Ok(Noted { absent: read(ABSENT)?, partial })
+    }
+
+    /// Returns whether the list is now that of the search. It is not during a change, or on a full disk.
+    fn update_list(&self, root: Cid, noted: &Noted, gaps: &Gaps) -> Result<bool, BlockError> {
+        let Ok(_turn) = self.own.editing.try_lock() else { return Ok(false) };
+        Ok(stored_root(&*self.own.datastore)? == Some(root) && self.note_absent(noted, &gaps.absent).is_ok())
+    }
+
+    fn note_absent(&self, noted: &Noted, absent: &BTreeSet<Cid>) -> Result<(), BlockError> {
+        let folder = &self.own.folder;
+        let written = match &noted.absent {
+            None if absent.is_empty() => Ok(()),
+            Some(_) if absent.is_empty() => std::fs::remove_file(folder.join(ABSENT)),
+            Some(listed) if listed == absent => Ok(()),
+            _ => write_list(&folder.join(ABSENT), absent),
+        };
+        let unmark = |()| noted.partial.as_ref().map_or(Ok(()), |_| std::fs::remove_file(folder.join(PARTIAL)));
+        match written.and_then(unmark) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(BlockError::Io(format!("{ABSENT}: {error}"))),
+            _ => Ok(()),
         }
     }
 
-    fn note_losses(&self, lost: &BTreeSet<Cid>) -> Result<(), BlockError> {
-        let lines = String::from_iter(lost.iter().map(|cid| format!("{cid}\n")));
-        file::replace(&self.own.folder.join(PARTIAL), lines.as_bytes(), file::PRIVATE)
-            .map_err(|error| BlockError::Io(format!("{PARTIAL}: {error}")))
+    fn search_files(&self, root: Cid, noted: &Noted) -> Result<Gaps, BlockError> {
+        let missing = self.missing_below(&BTreeSet::from([root]))?;
+        // A listed block can have arrived since, and links to others that have not.
+        let listed = noted.absent.iter().flatten().copied();
+        let (absent, arrived): (BTreeSet<_>, _) = listed.partition(|cid| missing.contains_key(cid));
+        let below = self.missing_below(&arrived)?;
+        let mut gaps = Gaps::default();
+        for (cid, was_stored) in missing {
+            let is_excused = absent.contains(&cid)
+                || below.contains_key(&cid)
+                || noted.partial.as_ref().is_some_and(|lost| !lost.contains(&cid));
+            if was_stored || cid == root || !is_excused { &mut gaps.lost } else { &mut gaps.absent }.insert(cid);
+        }
+        Ok(gaps)
     }
 
-    fn search_files(&self, root: Cid, noted: Option<&BTreeSet<Cid>>) -> Result<Found, BlockError> {
-        let mut walk = Walk::new(*root);
-        let mut found = Found::default();
-        while let Some(cid) = walk.next().filter(|_| found.lost.len() < LOST_MAX) {
-            let data = match self.store.look_up(&cid)? {
-                Some(present) if present.leaf || cid.codec() == dag::RAW => continue,
-                // A read also finds a block that is back.
-                _ => self.store.get(&cid)?,
-            };
-            let was_stored = noted.is_none_or(|noted| noted.contains(&Cid(cid))) || cid == *root;
-            match data {
-                Some(data) if walk.supply(&cid, &data).is_ok() => {}
-                None if was_stored || self.store.knows(&cid)? => _ = found.lost.insert(Cid(cid)),
-                _ => found.is_partial = true,
+    /// The blocks that are missing, or whose links are unknown, and whether the index shows that each was lost.
+    fn missing_below(&self, roots: &BTreeSet<Cid>) -> Result<BTreeMap<Cid, bool>, BlockError> {
+        let mut missing = BTreeMap::new();
+        for root in roots {
+            let mut walk = Walk::new(**root);
+            while let Some(cid) = walk.next() {
+                let data = match self.store.look_up(&cid)? {
+                    Some(present) if present.leaf || cid.codec() == dag::RAW => continue,
+                    // A read also finds a block that is back.
+                    _ => self.store.get(&cid)?,
+                };
+                if data.as_ref().is_none_or(|data| walk.supply(&cid, data).is_err()) {
+                    missing.insert(Cid(cid), data.is_none() && self.store.knows(&cid)?);
+                }
             }
         }
-        Ok(found)
+        Ok(missing)
     }
+}
+
+impl Noted {
+    fn exists(&self) -> bool {
+        self.absent.is_some() || self.partial.is_some()
+    }
+}
+
+fn write_list(path: &Path, cids: &BTreeSet<Cid>) -> io::Result<()> {
+    file::replace(path, String::from_iter(cids.iter().map(|cid| format!("{cid}\n"))).as_bytes(), file::PRIVATE)
 }

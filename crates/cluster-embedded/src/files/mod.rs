@@ -156,7 +156,6 @@ impl Node {
         let change = async |root: Cid| {
             stored(saved).await?.ok_or_else(|| invalid("the block of its root is missing"))?;
             let entry = self.entry_of(saved).await?;
-            self.blocking(move |node| node.note_link(root, saved)).await?;
             match stored(root).await? {
                 Some(block) if root == saved || decoded(&block)?.0.links.is_empty() => Ok(saved),
                 Some(_) => link(root, &path, entry).await,
@@ -164,6 +163,9 @@ impl Node {
             }
         };
         self.replace_root(self.store.lease(), change).await?;
+        // What the backup lacks is lost.
+        self.doubt_files();
+        self.blocking(Self::trace_files).await?;
         let is_below = Way::to(self, self.files_root().await?, &path, None).await?.found.is_some();
         Ok(text(if is_below { &path } else { &[] }))
     }

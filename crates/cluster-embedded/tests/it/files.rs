@@ -9,8 +9,9 @@ use cluster_component::tasks::Spawn;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig, Parts};
 use cluster_testkit::ManualClock;
-use cluster_types::Cid;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Table};
+use cluster_types::{Block, Cid};
+use dag::pb;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex};
@@ -51,8 +52,6 @@ impl Held {
 
 #[tokio::test]
 async fn an_abandoned_change_does_not_undo_a_later_one() {
-    let mkdir =
-        || Edit::MakeDirectory { parents: false, form: CidForm::default(), attributes: FileAttributes::default() };
     for steps in 0.. {
         let (folder, disk) = (tempfile::tempdir().expect("a folder"), Arc::new(Held::default()));
         let (store, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
@@ -77,10 +76,13 @@ async fn an_abandoned_change_does_not_undo_a_later_one() {
     }
 }
 
+fn mkdir() -> Edit {
+    Edit::MakeDirectory { parents: false, form: CidForm::default(), attributes: FileAttributes::default() }
+}
+
 async fn make_directory(made: &Made, name: &str) -> Cid {
     let node = made.node.content().node().expect("a node");
-    let edit = Edit::MakeDirectory { parents: false, form: CidForm::default(), attributes: FileAttributes::default() };
-    node.edit(vec![name.to_owned()], edit).await.expect("made");
+    node.edit(vec![name.to_owned()], mkdir()).await.expect("made");
     node.root().await.expect("a root")
 }
 
@@ -111,9 +113,11 @@ async fn the_files_outlive_a_lost_or_older_datastore() {
 async fn only_a_tree_of_an_earlier_build_can_be_partial_without_the_file_of_its_root() {
     for is_earlier in [false, true] {
         let made = node();
-        make_directory(&made, "a").await;
+        link(&made, "a", 1, false).await;
         drop(made.node);
-        std::fs::remove_file(made.folder.path().join("files-root")).expect("removed");
+        for name in ["files-root", "files-absent"] {
+            std::fs::remove_file(made.folder.path().join(name)).expect("removed");
+        }
         if is_earlier {
             let mut batch = Batch::new();
             batch.delete(Table::BlockMeta, b"files-noted".to_vec());
@@ -122,7 +126,8 @@ async fn only_a_tree_of_an_earlier_build_can_be_partial_without_the_file_of_its_
 
         let again = reopen(made.folder, made.store.crash());
 
-        assert_eq!(again.folder.path().join("files-partial").exists(), is_earlier);
+        assert_eq!(problems(&again).await.is_empty(), is_earlier);
+        assert!(!again.folder.path().join("files-partial").exists());
     }
 }
 
@@ -185,16 +190,71 @@ async fn lost_files_stop_collections_also_with_a_new_index_until_they_are_remove
     again.node.repo_gc().await.expect("collected");
 }
 
+/// Links to a file, of which all blocks are stored, or only the root. Returns the root.
+async fn link(made: &Made, name: &str, seed: u64, is_whole: bool) -> Block {
+    let (cid, blocks) = file(&bytes(seed, 600_000));
+    put(&made.node, &Vec::from_iter(blocks.iter().filter(|block| is_whole || block.cid == cid).cloned())).await;
+    let files = made.node.content().node().expect("a node");
+    files.edit(vec![name.into()], Edit::Link { cid, parents: false, force: false }).await.expect("linked");
+    blocks.into_iter().find(|block| block.cid == cid).expect("its root")
+}
+
+async fn problems(made: &Made) -> Vec<String> {
+    Arc::clone(&made.node).check_pass().expect("a pass").verify_unpinned(None).await
+}
+
+#[tokio::test]
+async fn a_link_to_absent_content_excuses_no_other_block_that_a_new_index_lacks() {
+    let made = node();
+    link(&made, "absent", 1, false).await;
+    let lost = link(&made, "lost", 2, true).await;
+    flip(&made, &lost);
+    drop(made.node);
+
+    let again = reopen(made.folder, MemoryStore::new());
+
+    assert!(problems(&again).await.concat().contains(&lost.cid.to_string()));
+}
+
+#[tokio::test]
+async fn what_a_restore_of_the_files_lacks_is_lost() {
+    let made = node();
+    link(&made, "a", 1, false).await;
+    let files = made.node.content().node().expect("a node");
+    let saved = files.root().await.expect("a root");
+    files.edit(vec!["a".into()], Edit::Remove { recursive: true }).await.expect("removed");
+    assert_eq!(problems(&made).await, [""; 0]);
+
+    files.restore_root(saved).await.expect("restored");
+
+    assert!(made.node.warnings().await.expect("listed").concat().contains("file system is damaged"));
+}
+
+#[tokio::test]
+async fn the_blocks_below_an_absent_one_that_arrives_are_not_lost_also_when_it_is_replaced() {
+    let made = node();
+    let (cid, blocks) = file(&bytes(1, 600_000));
+    let root = blocks.into_iter().find(|block| block.cid == cid).expect("its root");
+    let directory = |name: &str, block: &Block| {
+        let links = vec![pb::Link { cid: *block.cid, name: name.into(), tsize: 0 }];
+        let data = pb::Node { links, data: pb::UnixFs::new(pb::Kind::Directory).encode() }.encode();
+        Block::verified(Cid(dag::hash::Naming::default().cid(dag::DAG_PB, &data)), data)
+    };
+    let inner = directory("file", &root);
+    let outer = directory("inner", &inner);
+    put(&made.node, std::slice::from_ref(&outer)).await;
+    let files = made.node.content().node().expect("a node");
+    files.edit(vec!["a".into()], Edit::Link { cid: outer.cid, parents: false, force: false }).await.expect("linked");
+
+    put(&made.node, &[inner]).await;
+    files.edit(["a", "inner", "new"].map(String::from).to_vec(), mkdir()).await.expect("made");
+    made.node.repo_gc().await.expect("collected");
+
+    assert_eq!(problems(&made).await, [""; 0]);
+}
+
 #[tokio::test]
 async fn no_link_and_no_new_index_hides_a_loss_in_the_files() {
-    let link = async |made: &Made, name: &str, seed, is_whole: bool| {
-        let (cid, blocks) = file(&bytes(seed, 600_000));
-        put(&made.node, &Vec::from_iter(blocks.iter().filter(|block| is_whole || block.cid == cid).cloned())).await;
-        let files = made.node.content().node().expect("a node");
-        files.edit(vec![name.into()], Edit::Link { cid, parents: false, force: false }).await.expect("linked");
-        blocks.into_iter().find(|block| block.cid == cid).expect("its root")
-    };
-    let problems = async |made: &Made| Arc::clone(&made.node).check_pass().expect("a pass").verify_unpinned(None).await;
     for (is_whole_before, is_whole_after) in [(true, true), (true, false), (false, true)] {
         let made = node();
         let lost = link(&made, "lost", 1, true).await;

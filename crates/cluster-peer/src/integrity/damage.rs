@@ -59,9 +59,18 @@ impl Reading {
         Self { pace: Some(pace), pass: None }
     }
 
-    pub(super) async fn verify_unpinned(&self) -> Vec<String> {
+    /// Reads what the daemon keeps without a pin, and returns its problems. It skips the imported roots up to `after`, and reports each
+    /// that is `done`.
+    pub(super) async fn verify_unpinned(&self, after: Option<Cid>, mut done: impl FnMut(Cid)) -> Vec<String> {
         let Some(pass) = &self.pass else { return Vec::new() };
-        pass.verify_unpinned(self.pace.clone()).await
+        let mut failure = None;
+        for root in blocking(|| pass.imported()).into_iter().filter(|root| Some(root.cid) > after) {
+            if let Err(error) = pass.verify(&root, self.pace.clone()).await {
+                failure.get_or_insert_with(|| format!("cannot read {}: {error}", root.cid));
+            }
+            done(root.cid);
+        }
+        failure.into_iter().chain(pass.verify_unpinned(self.pace.clone()).await).collect()
     }
 }
 
@@ -297,5 +306,43 @@ impl Integrity {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_testkit::chance::numbered_cid;
+    use futures::FutureExt;
+    use parking_lot::Mutex;
+
+    struct Imports {
+        roots: Vec<Cid>,
+        read: Mutex<Vec<Cid>>,
+    }
+
+    #[async_trait::async_trait]
+    impl CheckPass for Imports {
+        async fn verify(&self, pin: &Pin, _pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+            self.read.lock().push(pin.cid);
+            Ok(None)
+        }
+
+        fn imported(&self) -> Vec<Pin> {
+            self.roots.iter().map(|root| Pin::new(*root, Default::default())).collect()
+        }
+    }
+
+    #[test]
+    fn a_pass_continues_after_the_last_imported_root_that_is_done() {
+        let mut roots = [1, 2, 3].map(numbered_cid);
+        roots.sort();
+        let imports = Arc::new(Imports { roots: roots.into(), read: Mutex::default() });
+        let reading = Reading { pace: None, pass: Some(Arc::clone(&imports) as _) };
+        let mut done = Vec::new();
+
+        let problems = reading.verify_unpinned(Some(roots[0]), |root| done.push(root)).now_or_never();
+
+        assert_eq!((problems, &done[..], &imports.read.lock()[..]), (Some(Vec::new()), &roots[1..], &roots[1..]));
     }
 }

@@ -78,6 +78,9 @@ struct Pass {
     began_at: Timestamp,
     /// The last pin that is done.
     after: Option<Cid>,
+    /// The last imported root that is done. These follow the pins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    after_import: Option<Cid>,
     pins: u64,
     bytes: u64,
 }
@@ -222,12 +225,24 @@ impl Integrity {
     }
 
     async fn scrub_pass(&self, stored: Stored, interval: Duration) -> Result<(), ClusterError> {
-        let mut pass =
-            stored.current.unwrap_or(Pass { began_at: self.clock.now().wall, after: None, pins: 0, bytes: 0 });
+        let mut pass = stored.current.unwrap_or(Pass {
+            began_at: self.clock.now().wall,
+            after: None,
+            after_import: None,
+            pins: 0,
+            bytes: 0,
+        });
         self.save_scrub(Stored { current: Some(pass), ..stored });
         let pace = self.pace_of_pass(&stored, interval).await?;
         let reading = self.begin_pass(Arc::clone(&pace));
         let mut saved_at = self.clock.now().mono;
+        let mut advance = |pass: Pass| {
+            *self.scrub.stored.lock() = Some(Stored { current: Some(pass), ..stored });
+            if self.clock.now().mono >= saved_at + SAVE_EVERY {
+                self.save_scrub(Stored { current: Some(pass), ..stored });
+                saved_at = self.clock.now().mono;
+            }
+        };
         loop {
             let pins = blocking(|| self.state.page(pass.after.as_ref(), PAGE_MAX))?;
             if pins.is_empty() {
@@ -238,15 +253,12 @@ impl Integrity {
                     (pass.pins, pass.bytes) = (pass.pins + 1, pass.bytes + bytes);
                 }
                 pass.after = Some(pin.cid);
-                *self.scrub.stored.lock() = Some(Stored { current: Some(pass), ..stored });
-                if self.clock.now().mono >= saved_at + SAVE_EVERY {
-                    self.save_scrub(Stored { current: Some(pass), ..stored });
-                    saved_at = self.clock.now().mono;
-                }
+                advance(pass);
             }
             pace(COPY_BYTES).await;
         }
-        for problem in reading.verify_unpinned().await {
+        let done = |root| advance(Pass { after_import: Some(root), ..pass });
+        for problem in reading.verify_unpinned(pass.after_import, done).await {
             tracing::warn!(problem, "the scrub has found a problem outside of the pinset");
         }
         tracing::info!(pins = pass.pins, bytes = pass.bytes, "the scrub has checked all copies of this peer");

@@ -126,7 +126,7 @@ impl Integrity {
             send(&mut reports, report).await?;
         }
         if is_of_all {
-            for problem in reading.verify_unpinned().await {
+            for problem in reading.verify_unpinned(None, drop).await {
                 send(&mut reports, self.report(None, CheckResult::Failed, 0, problem)).await?;
             }
         }
