@@ -132,6 +132,15 @@ pub trait Wire: Send + Sync + 'static {
     }
 }
 
+/// What a peer keeps with the addresses of the others, because it must know that also after the loss of its datastore.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PeerNotes {
+    /// Whether the cluster has users.
+    pub has_users: bool,
+    /// The members that it trusts by its records.
+    pub members: BTreeSet<PeerId>,
+}
+
 /// The connections of this peer.
 #[async_trait]
 pub trait Network: Send + Sync + 'static {
@@ -151,6 +160,14 @@ pub trait Network: Send + Sync + 'static {
 
     /// Keeps an address that ends with the ID of its peer, and dials it like those of earlier runs.
     fn remember(&self, _address: &Multiaddr) {}
+
+    /// What is kept with these addresses.
+    fn notes(&self) -> PeerNotes {
+        PeerNotes::default()
+    }
+
+    /// Changes that, and waits for the disk. A failure is logged.
+    fn change_notes(&self, _change: &dyn Fn(&mut PeerNotes)) {}
 
     /// How many times other peers have subscribed to this one's [messages](PubSub::publish). An increase means that
     /// there is a new peer.

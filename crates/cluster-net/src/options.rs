@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 pub use cluster_transport::Security;
@@ -43,10 +42,8 @@ pub struct Options {
     pub no_announce: Vec<Multiaddr>,
     /// The peers in the configuration. Each address ends with a peer ID, or is a `/dnsaddr` that stands for peers.
     pub peers: Vec<Multiaddr>,
-    /// The file of known peer addresses. It is read at the start, and written when the host stops.
+    /// The file of known peer addresses. It is read at the start, and written when they change.
     pub peerstore: Option<PathBuf>,
-    /// Whether that file must say that the cluster has users.
-    pub has_users: Arc<AtomicBool>,
     /// Whether to search for peers on the local network.
     pub mdns: bool,
     /// How many connections to keep.
@@ -87,7 +84,6 @@ impl Options {
             no_announce: Vec::new(),
             peers: Vec::new(),
             peerstore: None,
-            has_users: Arc::default(),
             mdns: false,
             connections: Connections::default(),
             resources: None,

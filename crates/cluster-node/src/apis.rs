@@ -54,7 +54,7 @@ impl Apis {
         let Parts { adder, content, gateway } = parts;
         let (rpc, clock) = (|| base.rpc.clone(), || Arc::clone(&base.clock));
         let (metrics, tracer) = (|| Arc::clone(&base.metrics), || base.tracer.clone());
-        let users = Users::new(rpc(), clock(), folder, configuration.bootstrap.clone(), Arc::clone(&base.has_users));
+        let users = Users::new(rpc(), clock(), folder, configuration.bootstrap.clone());
         let guards = Guards::open(configuration, folder, users)?;
         apis.hosts.push(Arc::clone(&guards.users) as _);
         let warnings = warnings(configuration, Arc::clone(&guards.users));

@@ -72,6 +72,11 @@ impl Folder {
         text.lines().any(|line| line.trim() == cluster_net::HAS_USERS_LINE)
     }
 
+    /// Whether the ports of the peer need a login.
+    pub(crate) fn has_users(&self) -> bool {
+        self.0.join(cluster_http::access::USERS_MARK).exists()
+    }
+
     /// Makes the ports of the peer need a login from its next start on.
     pub(crate) fn note_users(&self) -> io::Result<()> {
         self.write_private(&self.0.join(cluster_http::access::USERS_MARK), "")

@@ -148,8 +148,8 @@ pub(crate) fn findings_in(document: &Document, text: &str, folder: &Folder, envi
                 if configuration.cluster.secret.bytes().is_none() {
                     found.push(notice(text, "cluster.secret", NO_SECRET.into()));
                 }
-                let has_users = folder.path().join(cluster_http::access::USERS_MARK).exists();
-                found.extend(configuration.open_ports(has_users).into_iter().map(|warning| notice(text, "", warning)));
+                let warnings = configuration.open_ports(folder.has_users());
+                found.extend(warnings.into_iter().map(|warning| notice(text, "", warning)));
                 if configuration.informers.is_empty() {
                     let message = "a peer needs at least one informer: add the section informer.disk";
                     found.push(mistake(text, "informer", message.into()));

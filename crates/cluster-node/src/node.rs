@@ -82,7 +82,6 @@ impl Node {
             };
             let configured = crate::network::addresses(&configuration.cluster.peer_addresses);
             wired.cluster.set_contacts([configuration.bootstrap.clone(), configured].concat());
-            wired.cluster.set_users_mark(base.has_users);
             let node = Self {
                 identity,
                 rpc: base.rpc,

@@ -136,10 +136,9 @@ impl Repository {
         let mut roots = repository.node.roots()?;
         roots.retain(|root| is_upload(&*repository.store, root) != Ok(true));
         let imported = Vec::from_iter(roots.iter().copied().filter(|root| repository.node.is_kept(root)));
-        let has_begun = cluster_peer::former::has_begun(&*repository.store)?;
         repository.close()?;
         let state = Offline::open(configuration, folder)?;
-        if !has_begun || state.awaits_pinset()? || state.was_cleaned()? {
+        if state.awaits_pinset()? || state.is_new_or_cleaned()? {
             return Err(RepositoryError::LacksPinset);
         }
         state.each(&mut |pin| {

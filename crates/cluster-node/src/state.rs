@@ -396,12 +396,12 @@ impl Offline {
         Ok(forget(&*self.store, &pinset)?)
     }
 
-    /// Whether the pinset was removed, and the peer has had no garbage collection with a new one.
+    /// Whether the peer has not run with this datastore, or has had no garbage collection since its pinset was removed.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub fn was_cleaned(&self) -> Result<bool, OfflineError> {
-        Ok(former::since(&*self.store)?.is_some())
+    pub fn is_new_or_cleaned(&self) -> Result<bool, OfflineError> {
+        Ok(!former::has_begun(&*self.store)? || former::since(&*self.store)?.is_some())
     }
 
     /// Whether the peer began without pins, and has not got the pinset of the members that it knows.

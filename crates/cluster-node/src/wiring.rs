@@ -49,7 +49,6 @@ use cluster_webhooks::Webhooks;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// What several components need.
 pub(crate) struct Base {
@@ -68,8 +67,6 @@ pub(crate) struct Base {
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) settings: Settings,
-    /// Whether the cluster is known to have users. The APIs set it, and the host writes it into the peerstore.
-    pub(crate) has_users: Arc<AtomicBool>,
     /// The scope in which the components will run.
     pub(crate) tasks: TaskScope,
 }
@@ -103,6 +100,8 @@ impl Base {
         let host = Arc::new(Host::bind(&options, protocols).await?);
         protect_trusted(configuration, &*host);
         let engine = datastore::open(configuration, folder).map_err(|e| failed("datastore", e))?;
+        // Opening the datastore can have brought that file back. Otherwise the operator has removed it.
+        host.change_notes(&|notes| notes.has_users = folder.has_users());
         if configuration.raft.is_none() {
             cluster_crdt::offline::convert(&*engine, |bytes| engine.check_room(bytes))
                 .map_err(|e| failed("crdt", e))?;
@@ -127,23 +126,7 @@ impl Base {
         let tasks = TaskScope::new(Arc::new(TokioSpawn::current()));
         let mut settings = Settings::default();
         inspect::each(&mut settings);
-        let has_users = options.has_users;
-        Ok(Self {
-            me,
-            rpc,
-            clock,
-            store,
-            engine,
-            host,
-            exchange,
-            streams,
-            tracer,
-            traces,
-            metrics,
-            settings,
-            has_users,
-            tasks,
-        })
+        Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics, settings, tasks })
     }
 }
 

@@ -98,7 +98,7 @@ mod tests {
         let any_port = Strings(vec!["/ip4/127.0.0.1/tcp/0".into()]);
         let config = RestApiConfig { http_listen_multiaddress: any_port, ..RestApiConfig::default() };
         let (rpc, clock) = (Rpc::new(PeerId::random()), Arc::new(ManualClock::default()));
-        let users = Arc::new(Users::new(rpc.clone(), clock.clone(), Path::new("."), Vec::new(), Arc::default()));
+        let users = Arc::new(Users::new(rpc.clone(), clock.clone(), Path::new("."), Vec::new()));
         let parts = Parts {
             rpc,
             clock,

@@ -36,6 +36,9 @@ pub trait Accounts: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Notes that the cluster has users, in a place that outlives the datastore.
+    async fn note_users(&self) {}
+
     /// Whether this peer knows that the cluster has users, and has lost their records or gets none.
     ///
     /// # Errors

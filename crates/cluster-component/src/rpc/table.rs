@@ -458,6 +458,8 @@ rpc_table! {
         Closed unary OthersHave ((Fact, Vec<Multiaddr>)) -> bool = |c, (fact, addresses)| c.accounts.others_have(fact, addresses);
         /// Fails if only peers that are away can know whether the cluster has users.
         Closed unary CheckCanKnowUsers (()) -> () = |c, ()| c.accounts.check_can_know_users();
+        /// Notes that the cluster has users.
+        Closed unary NoteUsers (()) -> () = |c, ()| c.accounts.note_users().map(Ok::<_, RpcError>);
         /// Waits a moment for the changes that the connected members have acknowledged.
         Closed unary AwaitChanges (()) -> () = for _pins |c, ()| c.accounts.await_changes().map(Ok::<_, RpcError>);
         /// Gets the records that this peer has missed before its start.

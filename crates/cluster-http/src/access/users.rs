@@ -35,7 +35,7 @@ pub struct Users {
     /// Held from reading records until their change is written.
     pub(super) changing: tokio::sync::Mutex<()>,
     mark: PathBuf,
-    exist: Arc<AtomicBool>,
+    exist: AtomicBool,
     /// Until when this peer relies on there being none.
     none_until: Mutex<Duration>,
     /// Where it stands with the members, and until when it relies on that.
@@ -75,17 +75,11 @@ impl Component for Users {
 }
 
 impl Users {
-    /// The users as the peer in this folder knows them, which joins these `members`. It keeps [`exist`](Self::exist) in the given flag.
+    /// The users as the peer in this folder knows them, which joins these `members`.
     #[must_use]
-    pub fn new(
-        rpc: Rpc,
-        clock: Arc<dyn Clock>,
-        folder: &Path,
-        members: Vec<Multiaddr>,
-        exist: Arc<AtomicBool>,
-    ) -> Self {
+    pub fn new(rpc: Rpc, clock: Arc<dyn Clock>, folder: &Path, members: Vec<Multiaddr>) -> Self {
         let mark = folder.join(USERS_MARK);
-        exist.store(mark.exists(), Ordering::Relaxed);
+        let exist = AtomicBool::new(mark.exists());
         let (hashing, changing, none_until, has_asked, passwords) = Default::default();
         Self {
             rpc,
@@ -121,7 +115,7 @@ impl Users {
             return Ok(known);
         }
         let standing = self.rpc.call::<Accounts::AwaitRecords>(Target::Local, self.members.clone()).await?;
-        self.note(standing.has_users);
+        self.note(standing.has_users).await?;
         *self.standing.lock() = (standing, self.clock.now().mono + NO_USERS_FOR);
         Ok(standing)
     }
@@ -138,16 +132,13 @@ impl Users {
     }
 
     pub(super) async fn look_here(&self) -> Result<(), Refused> {
-        self.records(HAS_USERS.into()).await.map(|records| self.note(!records.is_empty()))
+        self.note(!self.records(HAS_USERS.into()).await?.is_empty()).await
     }
 
     pub(super) async fn ask_others(&self) -> Result<(), Refused> {
         if !self.exist() {
-            self.note(
-                self.rpc
-                    .call::<Accounts::OthersHave>(Target::Local, (Fact::Record(HAS_USERS.into()), self.members.clone()))
-                    .await?,
-            );
+            let question = (Fact::Record(HAS_USERS.into()), self.members.clone());
+            self.note(self.rpc.call::<Accounts::OthersHave>(Target::Local, question).await?).await?;
         }
         Ok(())
     }
@@ -156,7 +147,7 @@ impl Users {
         Ok(self.rpc.call::<Accounts::CheckCanKnowUsers>(Target::Local, ()).await?)
     }
 
-    fn note(&self, exist: bool) {
+    async fn note(&self, exist: bool) -> Result<(), Refused> {
         if exist && !self.exist.swap(true, Ordering::Relaxed) {
             tracing::info!("the cluster has users: the APIs need a login from now on");
             if let Err(error) = blocking(|| {
@@ -164,7 +155,9 @@ impl Users {
             }) {
                 tracing::warn!(%error, "cannot write {}: without its datastore, this peer would start with open APIs", self.mark.display());
             }
+            self.rpc.call::<Accounts::NoteUsers>(Target::Local, ()).await?;
         }
+        Ok(())
     }
 
     pub(super) async fn records(&self, prefix: String) -> Result<Records, Refused> {

@@ -1,94 +1,100 @@
-//! The file of known peer addresses. As in the reference, each line is an address that ends with `/p2p/<id>`.
+//! The file of known peer addresses. As in the reference, each line is an address that ends with `/p2p/<id>`. The last
+//! lines are [notes](PeerNotes), which the reference skips.
 
-use super::{Book, Lasting, is_named, is_relayed, split};
+use super::{Book, Lasting, SharedBook, is_named, is_relayed, split};
 use cluster_component::file::{self, SHARED};
+use cluster_component::ports::PeerNotes;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
-use tokio::task::JoinHandle;
 
 /// The largest file that is written or read, in bytes: enough for some 4,096 peers with all their addresses.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// The last line of the file in a cluster with users. The reference skips lines that are no addresses.
+/// The line of the file in a cluster with users.
 pub const HAS_USERS_LINE: &str = "# has-users";
 
-/// The file, which follows the address book while the peer runs.
+/// What the line with the ID of a member begins with.
+const MEMBER: &str = "# member ";
+
+/// The file, which follows the address book and the notes while the peer runs.
 pub(crate) struct Peerstore {
-    path: PathBuf,
-    has_users: Arc<AtomicBool>,
-    written: Content,
-    writing: Option<JoinHandle<()>>,
+    path: Option<PathBuf>,
+    book: SharedBook,
+    notes: Mutex<PeerNotes>,
+    /// Held during a write.
+    written: Mutex<Content>,
 }
 
-#[derive(Clone, Default, PartialEq)]
+#[derive(Default, PartialEq)]
 struct Content {
     peers: Vec<(PeerId, Vec<Multiaddr>)>,
-    has_users: bool,
+    notes: PeerNotes,
 }
 
 impl Peerstore {
-    pub(crate) fn new(path: PathBuf, has_users: Arc<AtomicBool>) -> Self {
-        Self { path, has_users, written: Content::default(), writing: None }
+    /// Adds the addresses in the file to the book.
+    pub(crate) fn open(path: Option<PathBuf>, book: SharedBook) -> Self {
+        let notes = path.as_ref().and_then(|path| {
+            read(path, &mut book.lock(), Instant::now())
+                .inspect_err(|error| tracing::warn!(file = %path.display(), %error, "cannot read the peerstore file"))
+                .ok()
+        });
+        Self { path, book, notes: Mutex::new(notes.unwrap_or_default()), written: Mutex::default() }
     }
 
-    /// Replaces the file in the background if it would change. If it is still being written, nothing happens, and the next call
-    /// catches up.
-    pub(crate) fn keep(&mut self, peers: Vec<(PeerId, Vec<Multiaddr>)>) {
-        let content = self.content(peers);
-        if content == self.written || self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
-            return;
-        }
-        self.written.clone_from(&content);
-        let path = self.path.clone();
-        self.writing = Some(tokio::task::spawn_blocking(move || write_or_warn(&path, &content)));
+    pub(crate) fn notes(&self) -> PeerNotes {
+        self.notes.lock().clone()
     }
 
-    /// Replaces the file for the last time.
-    pub(crate) async fn finish(self, peers: Vec<(PeerId, Vec<Multiaddr>)>) {
-        let content = self.content(peers);
-        if let Some(writing) = self.writing {
-            let _panic_was_reported = writing.await;
-        }
-        if content != self.written {
-            cluster_component::tasks::blocking(|| write_or_warn(&self.path, &content));
+    /// Waits for the disk if that changes them.
+    pub(crate) fn change_notes(&self, change: &dyn Fn(&mut PeerNotes)) {
+        let mut notes = self.notes.lock();
+        let before = notes.clone();
+        change(&mut notes);
+        if *notes != before {
+            drop(notes);
+            self.save();
         }
     }
 
-    fn content(&self, peers: Vec<(PeerId, Vec<Multiaddr>)>) -> Content {
-        Content { peers, has_users: self.has_users.load(Ordering::Relaxed) }
+    /// Replaces the file if it would change, and waits for the disk.
+    pub(crate) fn save(&self) {
+        let Some(path) = &self.path else { return };
+        let mut written = self.written.lock();
+        let peers = self.book.lock().worth_remembering(Instant::now());
+        let content = Content { peers, notes: self.notes() };
+        if content != *written
+            && let Err(error) = write(path, &content.peers, &content.notes)
+        {
+            tracing::warn!(file = %path.display(), %error, "cannot write the peerstore file");
+        }
+        *written = content;
     }
 }
 
-fn write_or_warn(path: &Path, content: &Content) {
-    if let Err(error) = write(path, &content.peers, content.has_users) {
-        tracing::warn!(file = %path.display(), %error, "cannot write the peerstore file");
-    }
-}
-
-/// Adds the addresses in the file to the book. Peers are dialed in the order of the file. A file that is missing or too
-/// large is ignored.
+/// Adds the addresses in the file to the book, and returns its notes. Peers are dialed in the order of the file. A file that is
+/// missing or too large is ignored.
 ///
 /// # Errors
 /// When the file cannot be read. Invalid lines are skipped.
-pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()> {
+fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<PeerNotes> {
     let bytes = match std::fs::metadata(path) {
         Ok(metadata) => metadata.len(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(PeerNotes::default()),
         Err(error) => return Err(error),
     };
     if bytes > BYTES_MAX {
         tracing::warn!(file = %path.display(), bytes, "ignoring the peerstore file: larger than {BYTES_MAX} bytes");
-        return Ok(());
+        return Ok(PeerNotes::default());
     }
     let text = cluster_component::text::read_text_file(path)?;
-    let lines = text.lines().map(str::trim).filter(|line| line.starts_with('/'));
+    let lines = || text.lines().map(str::trim);
     let mut priority = 0;
-    for line in lines {
+    for line in lines().filter(|line| line.starts_with('/')) {
         match line.parse::<Multiaddr>().map(|address| split(&address)) {
             Ok((address, Some(peer))) => {
                 priority += 1;
@@ -101,7 +107,10 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
             ),
         }
     }
-    Ok(())
+    Ok(PeerNotes {
+        has_users: lines().any(|line| line == HAS_USERS_LINE),
+        members: lines().filter_map(|line| line.strip_prefix(MEMBER)?.parse().ok()).collect(),
+    })
 }
 
 /// Replaces the file in one step, so that it is complete at any time. If it would be too large, the last peers are left
@@ -109,11 +118,12 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
 ///
 /// # Errors
 /// When it cannot be written.
-fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)], has_users: bool) -> io::Result<()> {
+fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)], notes: &PeerNotes) -> io::Result<()> {
     let lines = peers.iter().flat_map(|(peer, addresses)| {
         worth_keeping(addresses).map(move |address| format!("{}\n", address.clone().with(Protocol::P2p(*peer))))
     });
-    let last = if has_users { format!("{HAS_USERS_LINE}\n") } else { String::new() };
+    let mut last = String::from_iter(notes.members.iter().map(|member| format!("{MEMBER}{member}\n")));
+    last.extend(notes.has_users.then(|| format!("{HAS_USERS_LINE}\n")));
     let mut text = String::new();
     for line in lines {
         if (text.len() + line.len() + last.len()) as u64 > BYTES_MAX {
@@ -150,13 +160,26 @@ mod tests {
         let relayed = parse(&format!("/dns4/example.org/tcp/1/p2p/{two}/p2p-circuit"));
         let given = [(two, named), (one, vec![parse("/ip4/1.2.3.4/tcp/2"), parse("/ip4/1.2.3.4/tcp/3/ws"), relayed])];
 
-        write(&path, &given, true).expect("written");
+        write(&path, &given, &PeerNotes::default()).expect("written");
         let now = Instant::now();
         let mut book = Book::default();
         read(&path, &mut book, now).expect("read");
 
         let expected = [(two, vec![parse("/dns4/example.org/tcp/1")]), given[1].clone()];
         assert_eq!(book.by_priority(now), expected);
+    }
+
+    #[test]
+    fn notes_are_in_the_file_as_soon_as_they_have_changed() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let open = || Peerstore::open(Some(temp.path().join("peerstore")), SharedBook::default());
+        let peerstore = open();
+        let members = std::collections::BTreeSet::from([PeerId::random(), PeerId::random()]);
+
+        for changed in [PeerNotes { has_users: true, members }, PeerNotes::default()] {
+            peerstore.change_notes(&|notes| notes.clone_from(&changed));
+            assert_eq!(open().notes(), changed);
+        }
     }
 
     #[test]
@@ -179,7 +202,7 @@ mod tests {
         let now = Instant::now();
         let long = parse(&format!("/dns4/{}/tcp/1", "x".repeat(1 << 20)));
 
-        write(&path, &[(peer, vec![long.clone(); 20])], true).expect("written");
+        write(&path, &[(peer, vec![long.clone(); 20])], &PeerNotes::default()).expect("written");
         let mut book = Book::default();
         read(&path, &mut book, now).expect("read");
         assert_eq!(book.addresses(&peer, now), [long]);
@@ -203,7 +226,7 @@ mod tests {
             let address = |(ip, port): &(u32, u16)| parse(&format!("/ip4/{}/tcp/{port}", std::net::Ipv4Addr::from(*ip)));
             let given: Vec<(PeerId, Vec<Multiaddr>)> =
                 peers.iter().map(|all| (PeerId::random(), all.iter().map(address).collect())).collect();
-            write(&path, &given, false).expect("written");
+            write(&path, &given, &PeerNotes::default()).expect("written");
             let now = Instant::now();
             let mut book = Book::default();
             read(&path, &mut book, now).expect("read");

@@ -4,7 +4,7 @@ use super::command::Command;
 use super::driver::Driver;
 use super::inbound::Served;
 use super::{Shared, bandwidth::Rates, lock};
-use crate::addresses::{Lasting, SharedBook, is_supported, is_unnamed, read_peerstore, split};
+use crate::addresses::{Lasting, Peerstore, SharedBook, is_supported, is_unnamed, split};
 use crate::behaviour::Behaviour;
 use crate::duplicates::{self, Duplicates};
 use crate::options::{Options, Protocols, Serve};
@@ -32,11 +32,7 @@ pub(super) async fn bind(
     let me = options.key.public().to_peer_id();
     let (same_id, others): (Vec<_>, Vec<_>) = options.peers.iter().partition(|address| split(address).1 == Some(me));
     note_peers(&book, &others);
-    if let Some(path) = &options.peerstore
-        && let Err(error) = read_peerstore(path, &mut lock(&book), Instant::now())
-    {
-        tracing::warn!(file = %path.display(), %error, "cannot read the peerstore file");
-    }
+    let peerstore = Arc::new(Peerstore::open(options.peerstore.clone(), Arc::clone(&book)));
     let announced: Arc<Mutex<Vec<Multiaddr>>> = Arc::default();
     let duplicates = Arc::new(Duplicates::new(options.key.clone(), options.secret, options.duplicates_every));
     protocols.insert(duplicates::PROTOCOL, show_signs_of_life(Arc::clone(&duplicates), Arc::clone(&announced)));
@@ -45,6 +41,7 @@ pub(super) async fn bind(
     let shared = Shared {
         me,
         book,
+        peerstore,
         topics: Topics::default(),
         announced,
         duplicates,

@@ -9,7 +9,7 @@ use super::inbound::Served;
 use super::keep::{DIAL_EVERY, Standing};
 use super::strangers::Strangers;
 use super::{Shared, lock};
-use crate::addresses::{Announce, Lasting, Observed, Peerstore, Reached, is_unnamed};
+use crate::addresses::{Announce, Lasting, Observed, Reached, is_unnamed};
 use crate::behaviour::{Behaviour, BehaviourEvent};
 use crate::dht::Table;
 use crate::mdns::{Found, Mdns};
@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior};
 
 /// Drives the swarm.
@@ -39,7 +40,8 @@ pub(super) struct Driver {
     served: Served,
     pub(super) dials: Dials,
     pub(super) mdns: Mdns,
-    peerstore: Option<Peerstore>,
+    /// The last write of the peerstore file.
+    saving: Option<JoinHandle<()>>,
     pub(super) connections: Connections,
     /// The connected peers.
     pub(super) standing: BTreeMap<PeerId, Standing>,
@@ -90,7 +92,7 @@ impl Driver {
             served,
             dials: Dials::default(),
             mdns,
-            peerstore: options.peerstore.clone().map(|path| Peerstore::new(path, Arc::clone(&options.has_users))),
+            saving: None,
             connections: options.connections,
             standing: BTreeMap::new(),
             gather_soon: false,
@@ -140,10 +142,10 @@ impl Driver {
                 event = self.swarm.select_next_some() => self.on_event(event, &tasks),
             }
         }
-        if let Some(peerstore) = self.peerstore.take() {
-            let known = lock(&self.shared.book).worth_remembering(Instant::now());
-            peerstore.finish(known).await;
+        if let Some(saving) = self.saving.take() {
+            let _panic_was_reported = saving.await;
         }
+        cluster_component::tasks::blocking(|| self.shared.peerstore.save());
     }
 
     fn obey(&mut self, command: Command) {
@@ -282,10 +284,12 @@ impl Driver {
         }
     }
 
-    /// Writes the addresses of peers to the file if they have changed. The next start needs them, also after a crash.
+    /// Writes the addresses of peers to the file if they have changed. The next start needs them, also after a crash. While
+    /// the file is being written, nothing happens, and the next call catches up.
     pub(super) fn keep_addresses(&mut self) {
-        if let Some(peerstore) = &mut self.peerstore {
-            peerstore.keep(lock(&self.shared.book).worth_remembering(Instant::now()));
+        if self.saving.as_ref().is_none_or(JoinHandle::is_finished) {
+            let peerstore = Arc::clone(&self.shared.peerstore);
+            self.saving = Some(tokio::task::spawn_blocking(move || peerstore.save()));
         }
     }
 }

@@ -14,7 +14,7 @@ mod routing;
 mod silent;
 mod strangers;
 
-use crate::addresses::{Lasting, SharedBook, split};
+use crate::addresses::{Lasting, Peerstore, SharedBook, split};
 use crate::duplicates::Duplicates;
 use crate::options::{Options, Protocols, RPC_PROTOCOL};
 use crate::pubsub::Topics;
@@ -23,7 +23,7 @@ use bandwidth::Rates;
 use bytes::Bytes;
 use cluster_component::component::Component;
 use cluster_component::errors::{NetError, StartError};
-use cluster_component::ports::{Accepts, Duplex, Message, Network, PubSub, Topic, Wire};
+use cluster_component::ports::{Accepts, Duplex, Message, Network, PeerNotes, PubSub, Topic, Wire};
 use cluster_component::tasks::TaskScope;
 use cluster_transport::streams::OpenError;
 use cluster_types::{BandwidthByProtocol, Multiaddr, PeerId};
@@ -56,6 +56,7 @@ type Protected = Arc<Mutex<BTreeSet<PeerId>>>;
 struct Shared {
     me: PeerId,
     book: SharedBook,
+    peerstore: Arc<Peerstore>,
     topics: Topics,
     /// Our addresses, as they are announced to other peers.
     announced: Arc<Mutex<Vec<Multiaddr>>>,
@@ -265,6 +266,14 @@ impl Network for Host {
         if let (address, Some(peer)) = split(address) {
             lock(&self.shared.book).add(peer, address, Lasting::Seen, Instant::now());
         }
+    }
+
+    fn notes(&self) -> PeerNotes {
+        self.shared.peerstore.notes()
+    }
+
+    fn change_notes(&self, change: &dyn Fn(&mut PeerNotes)) {
+        self.shared.peerstore.change_notes(change);
     }
 
     fn arrivals(&self) -> u64 {

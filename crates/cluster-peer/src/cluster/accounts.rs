@@ -20,7 +20,6 @@ use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long a request waits for other peers. A change usually reaches them within milliseconds.
@@ -90,8 +89,13 @@ impl Accounts for MainCluster {
         }
     }
 
+    async fn note_users(&self) {
+        blocking(|| self.parts.network.change_notes(&|notes| notes.has_users = true));
+    }
+
     fn lacks_users(&self) -> Result<bool, ClusterError> {
-        Ok(self.has_users_mark() && (self.config.follower_mode || blocking(|| self.state.record(HAS_USERS))?.is_none()))
+        Ok(self.parts.network.notes().has_users
+            && (self.config.follower_mode || blocking(|| self.state.record(HAS_USERS))?.is_none()))
     }
 
     async fn await_changes(&self) {
@@ -133,15 +137,6 @@ impl Accounts for MainCluster {
 }
 
 impl MainCluster {
-    /// Names the flag by which the APIs know that the cluster has users, also without their records. Call this before the start.
-    pub fn set_users_mark(&self, mark: Arc<AtomicBool>) {
-        self.users_mark.get_or_init(|| mark);
-    }
-
-    pub(super) fn has_users_mark(&self) -> bool {
-        self.users_mark.get().is_some_and(|mark| mark.load(Ordering::Relaxed))
-    }
-
     pub(super) async fn usage_of_all(&self) -> Result<Vec<Usage>, ClusterError> {
         self.feed.catch_up().await?;
         let (used, records) = (self.ledger.all()?, self.records(USERS.into()).await?);

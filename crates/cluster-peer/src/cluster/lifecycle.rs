@@ -19,13 +19,13 @@ impl Component for MainCluster {
         loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
         self.start_loading_settings(tasks);
-        tasks.spawn_until_stopped("cluster-standing", Arc::clone(&self).watch_standing());
         if let Err(error) = former::note_start(&*self.parts.store, self.parts.clock.now().wall) {
             tracing::warn!(%error, "cannot note since when this peer has its pinset");
         }
         if let Err(error) = self.begin_to_await_pinset() {
             tracing::warn!(%error, "cannot note that this peer waits for its first pinset");
         }
+        tasks.spawn_until_stopped("cluster-standing", Arc::clone(&self).watch_standing());
         tasks.spawn_until_stopped("cluster-pinset", Arc::clone(&self).await_pinset());
         self.expect_metrics();
         self.report_addresses();

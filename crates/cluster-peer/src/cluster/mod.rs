@@ -181,8 +181,6 @@ pub struct MainCluster {
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// The peers that this one has joined without a pinset, until they have said whether they lack users.
     unasked: Mutex<BTreeSet<PeerId>>,
-    /// Whether the folder of this peer says that the cluster has users.
-    users_mark: std::sync::OnceLock<Arc<AtomicBool>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Held during a purge.
@@ -283,7 +281,6 @@ impl MainCluster {
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             unasked: Mutex::default(),
-            users_mark: std::sync::OnceLock::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),
             daemon_answers: AtomicBool::new(false),

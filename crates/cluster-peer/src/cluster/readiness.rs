@@ -7,10 +7,9 @@ use cluster_component::backoff::Backoff;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Accounts, Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::arrival::{Arrival, Witness};
-use cluster_types::account::HAS_USERS;
 use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::{Multiaddr, PeerId, PinsetDigest, TrackerStatus};
 use futures::future::join_all;
@@ -136,16 +135,12 @@ impl MainCluster {
         }
         self.arrival.send_replace(Arrival::Awaited);
         if is_empty {
-            let has_lost_records = row.as_ref().is_none_or(BTreeSet::is_empty)
-                && self.has_users_mark()
-                && self.state.record(HAS_USERS)?.is_none();
             *self.awaited.lock() = Some(row.unwrap_or_default());
-            let mut members = Vec::from_iter(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
-            // Its trust in all of them can have been in these records.
-            if members.is_empty() && has_lost_records && !self.config.follower_mode {
-                members.extend(self.parts.network.remembered().into_iter().take(ASKED_MAX));
+            self.await_also(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
+            if !self.config.follower_mode {
+                // Its trust in them was in the records that it can have lost.
+                self.await_also(self.parts.network.notes().members);
             }
-            self.await_also(members);
             self.store_awaited()?;
         }
         Ok(())
@@ -235,6 +230,12 @@ impl MainCluster {
                 self.parts.consensus.set_has_records(true);
                 let was_awaited = self.awaited.lock().take().is_some();
                 let _next_start_asks_again = was_awaited.then(|| self.store_awaited());
+                if was_awaited && let Ok(trust) = self.recorded_trust() {
+                    // The others are from before a cleanup.
+                    blocking(|| {
+                        self.parts.network.change_notes(&|notes| notes.members = &notes.members & &trust.given)
+                    });
+                }
             }
             if arrival == Arrival::Awaited && !std::mem::replace(&mut has_logged, true) {
                 tracing::info!(
@@ -252,7 +253,6 @@ impl MainCluster {
         // Before the members are listed: a pin that one of them sends meanwhile is not that of a founder.
         let has_pins = self.state.is_empty() == Ok(false);
         self.connect_contacts().await;
-        self.forget_outsiders().await;
         let members = self.sources_of_pinset().await;
         let with_address = Vec::from_iter(members.iter().copied().filter(|peer| self.has_address(peer)));
         let (witnesses, named): (Vec<_>, Vec<_>) =
@@ -267,27 +267,6 @@ impl MainCluster {
             return None;
         }
         Some(Arrival::of(&witnesses, has_pins, is_early))
-    }
-
-    /// A peer that has lost its trust awaits all that it remembers. Those that answer, and were not invited, have no pinset for it.
-    async fn forget_outsiders(&self) {
-        let Parts { clock, consensus, rpc, .. } = &self.parts;
-        let awaited = self.awaited.lock().clone().unwrap_or_default();
-        if awaited.iter().any(|peer| consensus.trusts(peer)) {
-            return;
-        }
-        let if_outsider = async |peer: PeerId| {
-            let asking = rpc.call::<Accounts::StandingOf>(Target::Peer(peer), rpc.me());
-            match in_time(&**clock, ANSWER_MAX, asking).await? {
-                Ok(said) => (!said.is_invited).then_some(peer),
-                Err(error) => (error.is_unknown_call() || self.roster.is_follower(&peer)).then_some(peer),
-            }
-        };
-        let outsiders = Vec::from_iter(join_all(awaited.into_iter().map(if_outsider)).await.into_iter().flatten());
-        if !outsiders.is_empty() {
-            self.awaited.lock().iter_mut().for_each(|awaited| awaited.retain(|peer| !outsiders.contains(peer)));
-            let _this_run_remembers = self.store_awaited();
-        }
     }
 
     /// Followers can have the changes of a peer whose invitation has ended. A member that has begun without pins does not know of

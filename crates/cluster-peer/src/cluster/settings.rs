@@ -104,7 +104,12 @@ impl MainCluster {
     pub(super) fn load_settings(&self) -> Result<(), ClusterError> {
         blocking(|| {
             let _in_the_order_of_reading = self.loading_settings.lock();
-            self.parts.consensus.set_recorded_trust(self.recorded_trust()?);
+            let trust = self.recorded_trust()?;
+            self.parts.consensus.set_recorded_trust(trust.clone());
+            self.parts.network.change_notes(&|notes| {
+                notes.members.extend(&trust.given);
+                notes.members.retain(|peer| *peer != self.parts.rpc.me() && !trust.ended.contains(peer));
+            });
             if !self.config.follower_mode && self.parts.settings.load(self.state.records(Settings::PREFIX)?) {
                 tracing::info!(
                     "loaded the settings of the cluster, which win over service.json: see `ipfs-cluster-ctl config ls`"

@@ -104,7 +104,7 @@ impl MainCluster {
 
     /// Keeps a settled standing up to date, for as long as it is polled.
     pub(super) async fn watch_standing(self: Arc<Self>) {
-        while self.parts.consensus.leadership() == Leadership::EveryPeer {
+        while self.parts.consensus.leadership() == Leadership::EveryPeer || !self.unasked.lock().is_empty() {
             sleep(&*self.parts.clock, WATCHED_EVERY).await;
             if self.settled_standing.lock().is_some() {
                 self.inquire(&[]).await;
@@ -119,7 +119,8 @@ impl MainCluster {
             match self.parts.consensus.leadership() {
                 _ if self.config.follower_mode => self.ask_for_users(&mut inquiry).await,
                 Leadership::EveryPeer => self.ask_members(&mut inquiry, addresses).await,
-                _ => self.ask_leader(&mut inquiry).await,
+                _ if inquiry.is_starting() => self.ask_leader(&mut inquiry).await,
+                _ => {}
             }
             inquiry.standing.has_users |= self.does_any_lack_users().await;
             inquiry.answered_at = self.parts.clock.now().mono;

@@ -41,7 +41,8 @@ fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure> {
     let state = Offline::open(&configuration, folder).doing(doing)?;
     let exported = state.export(&mut progress.watch(&mut out)).doing(doing);
     let exported = exported.and_then(|pins| {
-        let can_lack_pins = pins == 0 && state.was_cleaned().doing(doing)? || state.awaits_pinset().doing(doing)?;
+        let can_lack_pins =
+            pins == 0 && state.is_new_or_cleaned().doing(doing)? || state.awaits_pinset().doing(doing)?;
         if can_lack_pins && has_content(file) {
             return Err(Failure::new(doing, NOT_REPLACED));
         }

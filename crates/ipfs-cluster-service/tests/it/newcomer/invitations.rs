@@ -230,20 +230,36 @@ fn proc_a_folder_from_a_cluster_with_users_does_not_close_the_peer_that_it_joins
 fn proc_a_founder_that_has_lost_its_trust_in_the_members_waits_for_their_pinset() {
     let Some(machines) = Machines::new() else { return };
     let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
-    let (admin, founder) = Admin::found(&first, "crdt");
-    let joined = start(&second, &admin.ok(&first, "peers invite")).until_up();
-    ["/p2p/", "has-users"].iter().for_each(|part| until_peerstore_has(&first, part));
+    let mut program = service();
+    program.env("CLUSTER_CRDT_TRUSTEDPEERS", "[]");
+    let founder = first.start(program, &["up"], "").until_up();
+    first.until(&["health"], "ok\n", 1);
+    let joined = start(&second, first.run(ctl(), &["peers", "invite"]).stdout.trim()).until_up();
+    until_peerstore_has(&first, "# member");
     drop((joined, founder));
     keep_only_settings(&first);
-    let mut program = service();
-    program.env("CLUSTER_RESTAPI_BASICAUTHCREDENTIALS", "root:a-long-password");
+    let export = first.home.path().join("pins.json");
+    std::fs::write(&export, "earlier").expect("written");
 
-    let _restored = first.start(program, &["daemon"], "");
+    first.start(service(), &["state", "export", "-f", export.to_str().expect("text")], "").failure();
+    let _restored = first.start(service(), &["daemon"], "");
 
+    assert_eq!(std::fs::read(&export).expect("read"), b"earlier");
     eventually(|| {
-        let health = Admin("root:a-long-password".into()).run(&first, "health").stdout;
+        let health = first.run(ctl(), &["health"]).stdout;
         if health.contains("no member that has the pinset has sent it") { Ok(()) } else { Err(health) }
     });
+}
+
+#[test]
+fn proc_the_peerstore_notes_the_first_user_before_its_answer() {
+    let Some(machines) = Machines::new() else { return };
+    let host = Host::new(&machines, 1);
+
+    let _founder = Admin::found(&host, "crdt");
+
+    let peerstore = std::fs::read_to_string(host.service_json().with_file_name("peerstore")).expect("read");
+    assert_eq!(peerstore, "# has-users\n");
 }
 
 #[test]
