@@ -383,8 +383,7 @@ fn denylist_folders(folder: &Folder) -> Vec<PathBuf> {
     shared.chain([folder.denylists()]).collect()
 }
 
-/// Set if this peer pins only what fits into its embedded node. This is so for followers, because nobody relies on
-/// their copies.
+/// Set if this peer pins only what fits into its embedded node. This is so for followers.
 fn limited(configuration: &Configuration) -> Option<Reach> {
     let reach = if configuration.fills_space { Reach::ForOthers } else { Reach::ForAll };
     let is_limited =

@@ -38,6 +38,8 @@ pub struct Member {
     pub daemon: Option<PeerId>,
     /// Its tags, from the widest (a region) to the narrowest (a rack). `None`: not known.
     pub site: Option<Vec<String>>,
+    /// Whether it is a follower, which can leave the pins for every peer to others.
+    pub is_follower: bool,
 }
 
 impl Member {
@@ -55,7 +57,7 @@ pub struct Facts {
     pub members: BTreeMap<PeerId, Member>,
 }
 
-static UNKNOWN: Member = Member { reach: Reach::Down, fate: Fate::Stays, daemon: None, site: None };
+static UNKNOWN: Member = Member { reach: Reach::Down, fate: Fate::Stays, daemon: None, site: None, is_follower: false };
 
 impl Facts {
     /// The facts about one peer.
@@ -80,11 +82,15 @@ impl Facts {
         peers.into_iter().map(|peer| self.store_of(peer)).collect::<BTreeSet<_>>().len()
     }
 
-    /// The peers that are up and should hold the pins of a placement.
+    /// The peers that are up and should hold the pins of a placement. Among those for every peer, followers count only while no
+    /// other peer is up.
     #[must_use]
     pub fn holders(&self, placement: &Placement) -> Vec<PeerId> {
         match placement.is_everywhere() {
-            true => self.up().copied().collect(),
+            true => {
+                let (followers, others): (Vec<_>, Vec<_>) = self.up().partition(|peer| self.of(peer).is_follower);
+                if others.is_empty() { followers } else { others }
+            }
             false => placement.peers.iter().filter(|peer| self.of(peer).reach == Reach::Up).copied().collect(),
         }
     }

@@ -46,7 +46,10 @@ impl Watch {
         }
         let copies = copies::count(reports, Counting::Staying);
         let holds = |copy: &PeerCopy| copy.state.counts(Counting::Staying);
-        let is_complete = copies > 0 && reports.iter().all(|copy| holds(copy) || !copy.state.is_answer());
+        // A follower can leave a pin of every member to others.
+        let is_excused =
+            |copy: &PeerCopy| !copy.state.is_answer() || pin.is_everywhere() && copy.state == CopyState::Elsewhere;
+        let is_complete = copies > 0 && reports.iter().all(|copy| holds(copy) || is_excused(copy));
         // A pin of every member is replicated when all have it, and stays so while one has it.
         let minimum = copies::needed(pin.options.replication_factor_min);
         // A holder can be ahead of this peer. Its copy is no loss.

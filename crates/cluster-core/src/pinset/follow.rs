@@ -33,7 +33,11 @@ impl Copies {
     /// Takes the copies of the peers that should hold a version. If all members should, all must have it.
     #[must_use]
     pub fn of(pin: &Pin, copies: &[PeerCopy]) -> Self {
-        let mut holders = copies.iter().map(|copy| copy.state).filter(|state| *state != CopyState::Refuses);
+        // A follower can leave a pin for every peer to others.
+        let is_holder = |state: &CopyState| {
+            *state != CopyState::Refuses && !(pin.is_everywhere() && *state == CopyState::Elsewhere)
+        };
+        let mut holders = copies.iter().map(|copy| copy.state).filter(is_holder);
         let is_unfetched = |state| matches!(state, CopyState::Fetching | CopyState::Retrying(_) | CopyState::Failed(_));
         if copies::count(copies, Counting::Staying) >= copies::needed(pin.options.replication_factor_min)
             && (!pin.is_everywhere() || holders.clone().all(|state| state.counts(Counting::Staying)))

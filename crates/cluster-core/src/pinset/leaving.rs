@@ -104,6 +104,10 @@ pub enum Release {
 /// # Errors
 /// When the copy is still needed.
 pub fn release(pin: &Pin, copies: &[PeerCopy]) -> Result<Release, StillNeeded> {
+    // Peers of the reference tell a follower nothing, and it must keep to its space.
+    if pin.is_everywhere() && !copies.is_empty() && copies.iter().all(|copy| copy.state == CopyState::Refuses) {
+        return Ok(Release::Unpin);
+    }
     let shared = Vec::from_iter(copies.iter().filter(|copy| copy.is_shared).cloned());
     if shared.is_empty() {
         return may_leave(pin, copies).map(|()| Release::Unpin);
@@ -143,6 +147,16 @@ mod tests {
         assert_eq!(asked(1, [Refuses, Silent]), Some((0, 1)), "a refusal is no confirmation");
         assert_eq!(asked(1, [Whole, Kept, Checking]), Some((0, 1)), "nor is a status");
         assert_eq!(asked(3, [Confirmed]), Some((1, 3)), "also if the pin has too few allocations");
+    }
+
+    #[test]
+    fn a_pin_for_every_peer_needs_one_confirmation_unless_all_members_refuse_to_answer() {
+        let goes =
+            |min, states: &[CopyState]| release(&pin(min), &Vec::from_iter(states.iter().copied().map(copy))).is_ok();
+        assert!(goes(-1, &[Fetching, Confirmed]) && goes(-1, &[Refuses, Refuses]));
+        assert!(
+            !goes(-1, &[]) && !goes(-1, &[Refuses, Silent]) && !goes(-1, &[Refuses, Fetching]) && !goes(1, &[Refuses])
+        );
     }
 
     #[test]

@@ -247,7 +247,9 @@ impl MainCluster {
         let facts = self.roster.facts_of_present().await?;
         let mut asked = Asked::new();
         for (cid, at) in &placed {
-            facts.holders(at).into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
+            let mut holders = BTreeSet::from_iter(facts.holders(at));
+            holders.extend(at.is_everywhere().then_some(me));
+            holders.into_iter().for_each(|peer| asked.entry(peer).or_default().push(*cid));
         }
         asked.retain(|peer, _| !self.parts.rpc.is_silent(peer) && !self.census.has_reported_damage(peer));
         asked.retain(|peer, _| !unproven.contains(peer));

@@ -24,6 +24,7 @@ use cluster_types::drain::count_waiting;
 use cluster_types::integrity::{DAMAGED, KEPT, KEPT_DAMAGED};
 use cluster_types::store::{DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, Surplus, TrackerStatus};
+use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,6 +32,9 @@ use std::time::Duration;
 
 /// How many CIDs are asked about at a time.
 const ITEMS_AT_ONCE: usize = 1_000;
+
+/// The most members that are asked about a pin for every peer. One copy is enough.
+const MEMBERS_MAX: usize = 16;
 
 /// While this many confirmed CIDs wait to be unpinned, no more are asked about. They wait behind the retries of
 /// unconfirmed ones, so with a small limit a large drain would spend its time on those.
@@ -109,7 +113,7 @@ impl TrackerShell {
             let rows = rows.into_iter().filter(|(_, row)| row.since <= begun || row.since > self.now());
             let mut pins: Vec<Pin> =
                 blocking(|| rows.filter_map(|(cid, _)| self.state.get(&cid).transpose()).collect::<Result<_, _>>())?;
-            pins.retain(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere());
+            pins.retain(|pin| self.aim(pin) == Aim::Remote);
             let tally = self.ask_all(&pins).await;
             let now = self.now();
             let mut events = Vec::with_capacity(pins.len());
@@ -163,8 +167,20 @@ impl TrackerShell {
         }
     }
 
+    /// Only a follower with limited space gives up a pin for every peer. It asks the members.
     async fn ask_all(&self, pins: &[Pin]) -> Tally {
-        Tally::confirm(pins, |question, asked| self.ask_holders(question, asked)).await
+        let mut pins = Cow::from(pins);
+        if pins.iter().any(Pin::is_everywhere) {
+            let consensus = &self.parts.consensus;
+            let present = consensus.peers().await.unwrap_or_default().into_iter();
+            let members = present.filter(|peer| *peer != self.parts.me && consensus.trusts(peer));
+            let members = Vec::from_iter(members.take(MEMBERS_MAX));
+            pins.to_mut()
+                .iter_mut()
+                .filter(|pin| pin.is_everywhere())
+                .for_each(|pin| pin.allocations.clone_from(&members));
+        }
+        Tally::confirm(&pins, |question, asked| self.ask_holders(question, asked)).await
     }
 
     async fn ask_holders(&self, question: Question, asked: Asked) -> Tally {

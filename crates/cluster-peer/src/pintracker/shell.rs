@@ -433,7 +433,7 @@ impl TrackerShell {
         {
             return Err(WorkError::Postponed(format!("{KEPT}: waiting for all of its shards to have their copies")));
         }
-        if let Some(pin) = pin.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()) {
+        if let Some(pin) = pin.filter(|pin| self.aim(pin) == Aim::Remote) {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
             // true for most of their pins.
             let is_held = !matches!(self.parts.connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));

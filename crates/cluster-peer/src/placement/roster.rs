@@ -374,6 +374,7 @@ impl Roster {
                 fate: if drains { Fate::Drains } else { Fate::Stays },
                 daemon,
                 site: self.tags.iter().map(|tag| Some(self.monitor.latest_for(tag, &peer)?.value)).collect(),
+                is_follower: notes.follower,
             };
             (peer, member)
         };

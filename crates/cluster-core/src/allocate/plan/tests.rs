@@ -156,7 +156,7 @@ fn any_world() -> impl Strategy<Value = World> {
     (prop::collection::vec(member, 6), 0_u64..400).prop_map(|(members, bytes)| {
         let mut world = World { bytes, ..World::new("") };
         for (number, (reach, fate, held, daemon, site, free)) in (0..).zip(members) {
-            let member = Member { reach, fate, daemon: Some(peer(daemon)), site: Some(vec![site]) };
+            let member = Member { reach, fate, daemon: Some(peer(daemon)), site: Some(vec![site]), is_follower: false };
             world.facts.members.insert(peer(number), member);
             world.room.report(peer(number), free);
             world.copies.extend(held.map(|held| (peer(number), held)));

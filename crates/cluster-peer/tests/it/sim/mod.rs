@@ -19,6 +19,7 @@ mod events;
 mod exports;
 mod folders;
 mod follow;
+mod followers;
 mod gc;
 mod health;
 mod invitations;

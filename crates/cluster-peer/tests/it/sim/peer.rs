@@ -75,6 +75,8 @@ pub(super) struct Setup {
     pub(super) leaves: bool,
     /// Whether the peer is in follower mode.
     pub(super) follows: bool,
+    /// Whether it pins only what fits into its daemon.
+    pub(super) is_limited: bool,
     /// A planted fault: the peer unpins and collects CIDs that belong to others now, without asking whether they have them.
     pub(super) heedless: bool,
     /// A planted fault: the peer takes the status at other peers for a check of their copies.
@@ -106,6 +108,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         repins: false,
         leaves: false,
         follows: false,
+        is_limited: false,
         heedless: false,
         trusts_books: false,
         scrub_interval: ClusterConfig::default().scrub_interval,
@@ -391,7 +394,7 @@ impl Peer {
             clock: Arc::clone(&clock),
             entropy: Box::new(Chance::new(ground.chance.next())),
             tracer: Tracer::default(),
-            limited: None,
+            limited: self.setup.is_limited.then_some(cluster_core::pinset::share::Reach::ForAll),
         };
         let tracker = Arc::new(stateless(&StatelessConfig::default(), parts));
         let tags = BTreeMap::from([("group".to_owned(), self.setup.region.to_owned())]);

@@ -1,0 +1,72 @@
+//! Tests a follower that has no room for the pins for every peer.
+
+use super::cluster::{Cluster, cid, copies};
+use super::peer::{Setup, setup};
+use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use cluster_types::health::Condition;
+use cluster_types::{Pin, PinOptions, TrackerStatus};
+
+/// Peer 0 is that follower.
+fn with_members(count: usize) -> Cluster {
+    let follower = Setup { follows: true, is_limited: true, ..setup(-1, -1) };
+    Cluster::with([follower].into_iter().chain(vec![setup(-1, -1); count]).collect())
+}
+
+fn has_at_follower(cluster: &Cluster, item: u8) -> bool {
+    cluster.peers[0].daemon.holds(&cid(item)).is_some()
+}
+
+fn fill_follower(cluster: &Cluster) {
+    cluster.run(10);
+    let mut daemon = cluster.peers[0].daemon.world();
+    daemon.repo.repo_size = 1_000 * daemon.repo.storage_max;
+    drop(daemon);
+    cluster.run(120);
+}
+
+#[test]
+fn a_follower_without_room_keeps_its_copy_until_a_member_has_one() {
+    let cluster = with_members(1);
+    let options = PinOptions { user_allocations: Some(vec![cluster.id(0)]), ..copies(1) };
+    cluster.ask(1, move |c| async move { c.pin(Pin::new(cid(1), options)).await }).expect("pinned");
+    fill_follower(&cluster);
+    cluster.peers[1].daemon.world().unpinnable.insert(cid(1), "it has not arrived".into());
+
+    cluster.ask(1, |c| async move { c.pin(Pin::new(cid(1), copies(-1))).await }).expect("changed");
+    cluster.run(300);
+    assert!(has_at_follower(&cluster, 1));
+
+    cluster.peers[1].daemon.world().unpinnable.clear();
+    cluster.run(40 * 60);
+    assert!(!has_at_follower(&cluster, 1));
+}
+
+#[test]
+fn a_follower_that_leaves_a_pin_to_others_is_no_copy() {
+    let cluster = with_members(1);
+    cluster.pin(1, 1);
+    fill_follower(&cluster);
+    assert_eq!(cluster.status(1, 1).peer_map[&cluster.id(0)].status, TrackerStatus::REMOTE);
+
+    let mut daemon = cluster.peers[1].daemon.world();
+    daemon.pins.remove(&cid(1));
+    daemon.unpinnable.insert(cid(1), "nobody has it".into());
+    drop(daemon);
+    cluster.peers[1].daemon.report(cluster_component::component::Damage::Unknown);
+    cluster.run(120);
+
+    assert_eq!(cluster.ask(1, |c| c.health()).expect("a report").status, Condition::Critical);
+}
+
+#[test]
+fn a_follower_that_leaves_a_pin_to_others_holds_up_no_removal() {
+    let cluster = with_members(2);
+    cluster.pin(1, 1);
+    fill_follower(&cluster);
+    let leaving = cluster.id(2);
+
+    cluster.ask(1, move |c| async move { c.peer_remove(leaving).await }).expect("it drains");
+    cluster.run(120);
+
+    assert!(cluster.is_removed(2));
+}
