@@ -250,6 +250,11 @@ impl Remembered {
         self.get(&key_at(place, kind.name()))
     }
 
+    /// Whether the backups have the content of a pin without a copy.
+    pub(crate) fn has_restorable(&self) -> bool {
+        self.0.contains_key(Restorable::KEY)
+    }
+
     pub(crate) fn restore(&self) -> Option<Timestamp> {
         self.get(RESTORE)
     }
@@ -414,7 +419,14 @@ impl<M: Memory> History<M> {
         }
         edits.extend([self.vanished(if takes_over { &[] } else { &survey.vanished })]);
         let mut checked = remembered.checked(&self.place);
-        if self.can_be_copy(survey) && checked.as_ref().is_none_or(|it| it.covered < survey.latest.sequence) {
+        // Another disk, or an older copy, can have taken the place of the one that was checked.
+        let is_replaced = takes_over
+            && checked.is_some()
+            && survey.backups.iter().any(|backup| backup.intact_manifest().is_some())
+            && (!survey.is_ours() || survey.vanished.iter().any(|(_, lost)| *lost > survey.latest.sequence));
+        if is_replaced
+            || self.can_be_copy(survey) && checked.as_ref().is_none_or(|it| it.covered < survey.latest.sequence)
+        {
             checked.get_or_insert_default().is_unread_copy = true;
         }
         let is_lost = |id: &String| takes_over && survey.vanished.iter().any(|(lost, _)| lost == id);

@@ -26,7 +26,7 @@ const LOOKED_EVERY: Duration = Duration::from_secs(10);
 const RETRIED_AFTER: Duration = Duration::from_secs(15 * 60);
 
 /// How often the pins without a copy are counted, at most; that takes a report of health. While their number is the same, the
-/// backups are searched less often, because that downloads all indexes.
+/// backups are searched less often, because that downloads all indexes. A search or a repair that has failed is retried.
 const COUNTED_EVERY: Duration = Duration::from_secs(5 * 60);
 const SEARCHED_EVERY: Duration = Duration::from_secs(6 * 3600);
 
@@ -47,7 +47,7 @@ struct Schedule {
     backups: Arc<BackupComponent>,
     /// When the pins without a copy were counted.
     counted_at: Option<Duration>,
-    /// When the backups were searched for them, how many there were, and whether that was a repair.
+    /// Until when the last search of the backups for them counts, how many there were, and whether that was a repair.
     searched: Option<(Duration, u64, bool)>,
 }
 
@@ -78,17 +78,18 @@ impl Schedule {
             self.searched = None;
             return Ok(history.set_restorable(Default::default()).await?);
         }
-        if self
-            .searched
-            .is_some_and(|(at, pins, repair)| (pins, repair) == (lost, config.repair) && now < at + SEARCHED_EVERY)
-        {
+        if self.searched.is_some_and(|(until, pins, repair)| (pins, repair) == (lost, config.repair) && now < until) {
             return Ok(());
         }
-        self.searched = Some((now, lost, config.repair));
+        self.searched = Some((now + RETRIED_AFTER.min(config.interval.get()), lost, config.repair));
         let mut options = BackupOptions::default();
         options.only_lost = true;
         let order = RestoreOrder { is_dry_run: !config.repair, ..RestoreOrder::default() };
-        carry_out(this, Task::Ordered(BackupOrder::Restore(order.into()), options)).await.map(drop)
+        let has_run = carry_out(this, Task::Ordered(BackupOrder::Restore(order.into()), options)).await?.is_some();
+        if has_run && !(config.repair && history.read().await?.has_restorable()) {
+            self.searched = Some((now + SEARCHED_EVERY, lost, config.repair));
+        }
+        Ok(())
     }
 }
 

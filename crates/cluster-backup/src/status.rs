@@ -98,7 +98,9 @@ fn problems_at(remembered: &Remembered, place: &str, damaged: &BTreeSet<String>,
     }
     if checked.is_unread_copy {
         let advice = "run `ipfs-cluster-ctl backup verify`";
-        all.push(format!("the backups have another address now, and were not read there yet ({advice})"));
+        all.push(format!(
+            "the backups have another address now, or can be a copy, and were not read there yet ({advice})"
+        ));
     }
     if let Some(plan) = remembered.plan(place) {
         all.extend(lateness(&plan, last.map(|(started_at, _)| started_at), now));

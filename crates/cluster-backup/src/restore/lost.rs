@@ -42,11 +42,16 @@ pub(crate) async fn run(
         claims: Claims::new(job, rpc)?,
         versions: Versions::of_cluster(rpc).await?,
         is_dry_run,
-        skips_expired: true,
+        is_named: false,
         has_met_existing: Cell::default(),
         go_peers: super::go_peers::GoPeers::of(rpc).await,
     };
     let restorable = RefCell::new(Restorable::default());
+    let note_restorable = |cid| {
+        let found = &mut *restorable.borrow_mut();
+        found.pins += 1;
+        found.cids.extend((found.cids.len() < NAMED_MAX).then_some(cid));
+    };
     let has_met_awaited = Cell::new(false);
     let restore = async |pin: Pin| {
         let mut walk = Walk::new(&catalog, &pin);
@@ -61,19 +66,21 @@ pub(crate) async fn run(
                 match restorer.saved_versions(&pin)?.is_empty() {
                     true => {}
                     false if is_dry_run => job.note(format!("would restore what {} replaces", pin.cid)).await,
-                    false => restorer.refill(pin, Content::Awaited).await?,
+                    false => _ = restorer.refill(pin, Content::Awaited).await?,
                 }
             }
             Some(lack) => job.pin_failed(&pin, format!("the backups lack its content: {lack}")).await,
             None if is_dry_run => {
                 job.count(|totals| totals.pins += 1);
-                let mut found = restorable.take();
-                found.pins += 1;
-                found.cids.extend((found.cids.len() < NAMED_MAX).then_some(pin.cid));
-                restorable.replace(found);
+                note_restorable(pin.cid);
                 job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
             }
-            None => restorer.refill(pin, Content::Whole).await?,
+            None => {
+                let cid = pin.cid;
+                if restorer.refill(pin, Content::Whole).await? {
+                    note_restorable(cid);
+                }
+            }
         }
         Ok::<_, Error>(())
     };

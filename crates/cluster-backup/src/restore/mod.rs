@@ -153,7 +153,7 @@ async fn restore_pins(
         claims,
         versions,
         is_dry_run: order.is_dry_run,
-        skips_expired: !is_named(order),
+        is_named: is_named(order),
         has_met_existing: Cell::default(),
         go_peers: go_peers::GoPeers::of(rpc).await,
     };

@@ -10,9 +10,12 @@ use crate::job::Job;
 use crate::versions::{self, Versions, lacks_both};
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Accounts, Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_core::pinset::follow;
+use cluster_core::pinset::following::Following;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
 use cluster_types::copies::{CopyState, Counting, PeerCopy};
+use cluster_types::follow::Followed;
 use cluster_types::integrity::CheckResult;
 use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::future::try_join;
@@ -27,8 +30,8 @@ pub(super) struct Restorer<'a> {
     pub(super) claims: Claims,
     pub(super) versions: Versions,
     pub(super) is_dry_run: bool,
-    /// Whether a pin that expires while it is restored is no failure.
-    pub(super) skips_expired: bool,
+    /// Whether the pins were asked for by their CIDs or their name, and so must stay.
+    pub(super) is_named: bool,
     /// Whether it has relied on a request of the cluster.
     pub(super) has_met_existing: std::cell::Cell<bool>,
     pub(super) go_peers: GoPeers,
@@ -77,8 +80,9 @@ impl Restorer<'_> {
         self.report(pin, outcome).await
     }
 
-    /// Sends the content of a pin of the cluster to its holders, unless one has it. The result is as for a restore.
-    pub(super) async fn refill(&self, pin: Pin, content: Content) -> Result<()> {
+    /// Sends the content of a pin of the cluster to its holders, unless one has it. It is reported as for a restore. Returns whether
+    /// it was not sent.
+    pub(super) async fn refill(&self, pin: Pin, content: Content) -> Result<bool> {
         let outcome = async {
             match self.holders(&Requests::shared(pin.clone()), &pin).await? {
                 (_, true) => Ok(Outcome::Unchanged),
@@ -95,7 +99,8 @@ impl Restorer<'_> {
             }
             outcome => outcome,
         };
-        self.report(pin, outcome).await
+        let is_unsent = outcome.is_err();
+        self.report(pin, outcome).await.map(|()| is_unsent)
     }
 
     async fn report(&self, pin: Pin, outcome: Result<Outcome>) -> Result<()> {
@@ -107,7 +112,7 @@ impl Restorer<'_> {
             }
             Ok(Outcome::Unchecked) => self.job.pin_failed(&pin, UNCHECKED.into()).await,
             Ok(Outcome::Lacking(lack)) => self.job.pin_failed(&pin, format!("its content is incomplete: {lack}")).await,
-            Err(Error::Cluster(_)) if self.skips_expired && pin.is_expired(self.job.clock.now().wall) => {
+            Err(Error::Cluster(_)) if !self.is_named && pin.is_expired(self.job.clock.now().wall) => {
                 self.job.count(|totals| totals.pins_expired += 1);
             }
             Err(Error::Cluster(error)) => self.job.pin_failed(&pin, error.message).await,
@@ -189,7 +194,10 @@ impl Restorer<'_> {
         let Some(combined) = saved.pin() else { return Ok(Outcome::Unchanged) };
         let existing = self.existing(&combined).await?;
         let mut staying = self.unexpired(existing.clone()).by_owner;
-        let mut to_log: Vec<_> = saved.by_owner.into_iter().filter(|(owner, _)| !staying.contains_key(owner)).collect();
+        let mut to_log = Vec::new();
+        for (owner, pin) in saved.by_owner.into_iter().filter(|(owner, _)| !staying.contains_key(owner)) {
+            to_log.extend(Some(self.lasting(owner, pin).await?).filter(|(owner, _)| !staying.contains_key(owner)));
+        }
         let mut all = Requests { allocations: saved.allocations, by_owner: staying.clone() };
         all.by_owner.extend(to_log.iter().cloned());
         let needs_more = combined.max_depth != 0;
@@ -206,6 +214,21 @@ impl Restorer<'_> {
             to_log.extend(staying.pop_first());
         }
         self.store(&pin, holders, to_log, existing.cid().is_some(), content).await
+    }
+
+    /// A cluster begins to follow a name that comes from a backup, and then removes its old versions. So one that must stay becomes
+    /// an ordinary pin. Where a client has followed the name, the peer sees to that.
+    async fn lasting(&self, owner: Owner, pin: Pin) -> Result<(Owner, Pin)> {
+        let can_be_version = self.is_named && (owner.is_followed() || owner == Owner::SHARED);
+        let paths = Vec::from_iter(Followed::all(&pin.options).map(|(path, _)| path.to_owned()));
+        for path in paths.iter().filter(|_| can_be_version) {
+            let records = self.rpc.call::<Accounts::Records>(Target::Local, Following::prefix(path)).await?;
+            if Following::new(path, records).is_inherited() {
+                self.job.note(format!("{} is an ordinary pin here, and no version of {path}", pin.cid)).await;
+                return Ok(follow::as_ordinary(pin, path, self.job.clock.now().wall));
+            }
+        }
+        Ok((owner, pin))
     }
 
     /// Logs requests for content that these peers have already.

@@ -496,3 +496,20 @@ async fn the_backup_of_an_unfinished_restore_stays() {
 
     assert_eq!(world.finished().await, [restored.id, latest.id]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_check_does_not_count_for_an_older_copy_that_is_taken_over() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let later = world.create(1).await.unwrap().id;
+    world.verify().await;
+    for name in world.names("backups").await.iter().filter(|name| name.contains(&later)) {
+        world.bucket(0).delete(name).await.unwrap();
+    }
+
+    world.take_over().await.unwrap();
+
+    assert!(world.problems().await.concat().contains("not read there yet"));
+    world.verify().await;
+    assert_eq!(world.problems().await, [""; 0]);
+}

@@ -261,6 +261,15 @@ pub fn ordinary_owner(version: &Pin, path: &str) -> Owner {
     if is_also_pinned { Owner::SHARED } else { Owner::restored(path) }
 }
 
+/// That owner, and that pin.
+#[must_use]
+pub fn as_ordinary(version: Pin, path: &str, now: Timestamp) -> (Owner, Pin) {
+    let owner = ordinary_owner(&version, path);
+    let mut pin = Pin { timestamp: now, ..unfollowed(version) };
+    pin.options.pin_update = None;
+    (owner, pin)
+}
+
 /// What remains of a request when it is not a version of this name any more. `None`: nothing.
 #[must_use]
 pub fn released(mut pin: Pin, path: &str) -> Option<Pin> {

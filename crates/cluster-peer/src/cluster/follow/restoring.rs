@@ -257,9 +257,7 @@ impl MainCluster {
     }
 
     fn as_ordinary(&self, version: Pin, path: &str) -> Restoring {
-        let owner = follow::ordinary_owner(&version, path);
-        let mut pin = Pin { timestamp: self.parts.clock.now().wall, ..follow::unfollowed(version) };
-        pin.options.pin_update = None;
+        let (owner, pin) = follow::as_ordinary(version, path, self.parts.clock.now().wall);
         Restoring { owner, pin, purpose: Purpose::Extend }
     }
 }

@@ -369,6 +369,24 @@ fn proc_the_next_backup_does_not_rely_on_a_car_file_that_a_restore_has_found_dam
     new.compare(&files);
 }
 
+#[test]
+fn proc_a_version_that_is_restored_by_its_cid_is_an_ordinary_pin_in_a_new_cluster() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = old.add(1, 1_000, "--name=file");
+    let cid = cid_of(&files);
+    old.ctl(0, &format!("pin add --metadata=follow:/ipns/{}=version=1 {cid}", cluster_types::PeerId::random()));
+    old.totals("create");
+    let is_version = |order: &str| {
+        let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+        new.totals(order);
+        new.compare(&files);
+        new.ctl(0, &format!("--enc json pin ls {cid}")).contains("follow:")
+    };
+
+    assert_eq!(["restore", &format!("restore {cid}")].map(is_version), [true, false]);
+}
+
 fn damage_packs(location: &Path) {
     for pack in fs::read_dir(location.join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
         let mut bytes = fs::read(&pack).expect("read");

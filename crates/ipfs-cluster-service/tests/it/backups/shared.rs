@@ -127,6 +127,23 @@ fn proc_lost_content_is_found_in_the_backups_and_repaired_on_request() {
 }
 
 #[test]
+fn proc_a_repair_from_the_backups_that_finds_no_holder_is_retried() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut cluster = Cluster::start("crdt", 2, &Vec::new());
+    let files = cluster.add(1, 1_000, "--replication=1 --allocations=peer1");
+    let settings = format!("backup.location {} backup.interval 2s backup.repair true", folder.path().display());
+    cluster.ctl(0, &format!("config set {settings}"));
+    until(&cluster.peers[0], &["backup", "ls"], |list| list.contains("| complete |"));
+    cluster.peers.remove(1).kill();
+    until(&cluster.peers[0], &["health"], |health| health.contains("The backups have the content of"));
+
+    cluster.ctl(0, &format!("peers rm --force {}", cluster.places[1].id));
+
+    until(&cluster.peers[0], &["health"], |health| !health.contains("no copy"));
+    cluster.compare(&files);
+}
+
+#[test]
 fn proc_only_an_unchanged_encrypted_backup_brings_users_and_secrets() {
     let home = tempfile::tempdir().expect("a folder");
     let [plain, encrypted, key] = ["plain", "encrypted", "key.txt"].map(|name| home.path().join(name));
