@@ -82,7 +82,18 @@ impl Folder {
         self.write_private(&self.0.join(cluster_http::access::USERS_MARK), "")
     }
 
-    /// Replaces the addresses in the file of peer addresses. Returns the path of the file.
+    /// Makes an address the first in the file of peer addresses, and keeps its other lines.
+    ///
+    /// # Errors
+    /// When a system call fails.
+    pub fn add_peer(&self, file: &str, address: &Multiaddr) -> io::Result<()> {
+        let (path, first) = (self.peerstore(file), address.to_string());
+        let text = read_text_file(&path).unwrap_or_default();
+        let others = text.lines().filter(|line| line.trim() != first);
+        write_file(&path, &String::from_iter([first.as_str()].into_iter().chain(others).flat_map(|line| [line, "\n"])))
+    }
+
+    /// Replaces the peers in the file of peer addresses. Returns the path of the file.
     ///
     /// # Errors
     /// When a system call fails.

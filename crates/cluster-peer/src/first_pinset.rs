@@ -1,4 +1,4 @@
-//! Remembers that a crdt peer has begun without pins, and has no proof yet that it has the pinset of its cluster. So neither a
+//! Remembers that a peer has begun without pins, and has no proof yet that it has the pinset of its cluster. So neither a
 //! pin, an import nor a restart with other addresses ends its wait.
 
 use cluster_core::crdt::set::stored_updates;

@@ -36,6 +36,8 @@ pub struct Users {
     pub(super) changing: tokio::sync::Mutex<()>,
     mark: PathBuf,
     exist: AtomicBool,
+    /// Whether the peer has noted that.
+    is_noted: AtomicBool,
     /// Until when this peer relies on there being none.
     none_until: Mutex<Duration>,
     /// Where it stands with the members, and until when it relies on that.
@@ -87,6 +89,7 @@ impl Users {
             hashing,
             changing,
             exist,
+            is_noted: AtomicBool::new(false),
             mark,
             none_until,
             standing: Mutex::default(),
@@ -155,7 +158,10 @@ impl Users {
             }) {
                 tracing::warn!(%error, "cannot write {}: without its datastore, this peer would start with open APIs", self.mark.display());
             }
+        }
+        if self.exist() && !self.is_noted.load(Ordering::Relaxed) {
             self.rpc.call::<Accounts::NoteUsers>(Target::Local, ()).await?;
+            self.is_noted.store(true, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -2,12 +2,14 @@
 //! own changes at the next peer.
 
 use super::MainCluster;
+use super::readiness::ASKED_MAX;
 use super::tenant::TenantView;
 use async_trait::async_trait;
 use cluster_component::component::{Accounts, Pins};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts as AccountsRpc, Target};
+use cluster_component::rpc::{RpcError, RpcErrorKind};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
 use cluster_types::account::{Account, Fact, HAS_USERS, RecordEdits, Records, Size, TOKENS, USERS};
@@ -83,10 +85,13 @@ impl Accounts for MainCluster {
         known.retain(|peer| !self.parts.consensus.has_left(peer));
         let is_cut_off = !known.is_empty() && !known.iter().any(|peer| connected.contains(peer));
         // A peer that it reaches can have begun without pins too.
-        match self.awaits_first_pinset() && (is_cut_off || !self.awaited_and_away().is_empty()) {
-            true => Err(ClusterError::NotReady(USERS_UNKNOWN)),
-            false => Ok(()),
+        let mut away = self.awaited_and_away();
+        away.extend(known.into_iter().filter(|_| is_cut_off));
+        if !self.awaits_first_pinset() || away.is_empty() {
+            return Ok(());
         }
+        let named = Vec::from_iter(away.iter().take(ASKED_MAX).map(PeerId::to_string)).join(", ");
+        Err(RpcError::new(RpcErrorKind::NotReady, format!("{USERS_UNKNOWN} ({named})")).into())
     }
 
     async fn note_users(&self) {

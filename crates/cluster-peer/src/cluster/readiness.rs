@@ -80,7 +80,7 @@ impl MainCluster {
         in_time(clock, RECEIVED_WITHIN, received).await.ok_or(ClusterError::NotReady(LACKS_PINSET))
     }
 
-    /// Whether this crdt peer began without pins, and has no proof yet that it has those of its cluster.
+    /// Whether this peer began without pins, and has no proof yet that it has those of its cluster.
     pub(super) fn awaits_first_pinset(&self) -> bool {
         self.awaited.lock().is_some()
     }
@@ -114,15 +114,33 @@ impl MainCluster {
         if !self.awaits_first_pinset() || *self.arrival.borrow() != Arrival::Unproven {
             return None;
         }
-        let away = Vec::from_iter(self.awaited_and_away().iter().map(PeerId::to_string)).join(", ");
-        let text = format!(
-            "this peer began without pins, and no member that has the pinset has sent it: start the members that are down, or \
-             remove them with `ipfs-cluster-ctl peers rm` ({away})"
-        );
+        let listed = |peers: &BTreeSet<PeerId>| Vec::from_iter(peers.iter().map(PeerId::to_string)).join(", ");
+        let running = &self.unrecorded_members().unwrap_or_default() & &self.parts.network.connected();
+        let advice = match running.is_empty() {
+            true => format!(
+                "start the members that are down, or remove them with `ipfs-cluster-ctl peers rm` ({})",
+                listed(&self.awaited_and_away())
+            ),
+            false => format!(
+                "its records lack members that run ({}). Invite them again; with raft, clean this peer up, and join one of them",
+                listed(&running)
+            ),
+        };
+        let text = format!("this peer began without pins, and no member that has the pinset has sent it: {advice}");
         Some(Problem::new(ProblemKind::PinsetBehind, text))
     }
 
-    /// Call this before clients can change the pinset. With a leader, the consensus is ready only when it has the pinset.
+    /// The members that this peer has trusted by its records, and of which those here say nothing. So these records are not the latest.
+    fn unrecorded_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let trust = self.recorded_trust()?;
+        let is_recorded = |peer: &PeerId| trust.given.contains(peer) || trust.ended.contains(peer);
+        let mut noted = self.parts.network.notes().members;
+        noted.retain(|peer| !self.config.follower_mode && !is_recorded(peer) && !self.parts.consensus.has_left(peer));
+        Ok(noted)
+    }
+
+    /// Call this before clients can change the pinset. With a leader, the consensus is ready only when it has the pinset, but that can
+    /// be the pinset of a new cluster.
     pub(super) fn begin_to_await_pinset(&self) -> Result<(), ClusterError> {
         let row = first_pinset::awaited(&*self.parts.store)?;
         let is_empty = row.is_some() || self.state.is_empty()?;
@@ -130,20 +148,22 @@ impl MainCluster {
             let known = self.named_contacts().into_iter().chain(self.parts.network.remembered());
             self.unasked.lock().extend(known.filter(|peer| self.parts.consensus.trusts(peer)).take(ASKED_MAX));
         }
-        if self.parts.consensus.leadership() != Leadership::EveryPeer {
-            return Ok(());
+        let has_leader = self.parts.consensus.leadership() != Leadership::EveryPeer;
+        if !has_leader {
+            self.arrival.send_replace(Arrival::Awaited);
         }
-        self.arrival.send_replace(Arrival::Awaited);
-        if is_empty {
+        let unrecorded = self.unrecorded_members()?;
+        if has_leader && (row.is_some() || !unrecorded.is_empty()) {
+            self.arrival.send_replace(Arrival::Unproven);
+            *self.awaited.lock() = Some(unrecorded);
+        } else if !has_leader && is_empty {
             *self.awaited.lock() = Some(row.unwrap_or_default());
             self.await_also(self.known_members().into_iter().filter(|peer| self.has_address(peer)));
-            if !self.config.follower_mode {
-                // Its trust in them was in the records that it can have lost.
-                self.await_also(self.parts.network.notes().members);
-            }
-            self.store_awaited()?;
+            self.await_also(unrecorded);
+        } else {
+            return Ok(());
         }
-        Ok(())
+        self.store_awaited()
     }
 
     /// Returns whether this peer waits for its first pinset, and any of these members is new to it.
@@ -250,6 +270,9 @@ impl MainCluster {
 
     /// `None`: a member has named others that it waits for, and they must be asked too.
     async fn ask_for_pinset(&self, announced_by: Duration) -> Option<Arrival> {
+        if self.parts.consensus.leadership() != Leadership::EveryPeer {
+            return Some(self.look_for_former_members().await.unwrap_or(Arrival::Unproven));
+        }
         // Before the members are listed: a pin that one of them sends meanwhile is not that of a founder.
         let has_pins = self.state.is_empty() == Ok(false);
         self.connect_contacts().await;
@@ -261,12 +284,45 @@ impl MainCluster {
         if self.awaited.lock().is_none() {
             return Some(Arrival::after_restart(&witnesses, is_early));
         }
-        let answering = members.into_iter().zip(&witnesses).filter(|(_, said)| **said != Witness::Down);
-        if self.await_also(answering.map(|(peer, _)| peer).chain(with_address).chain(named.into_iter().flatten())) {
+        let answers = Vec::from_iter(members.into_iter().zip(witnesses.iter().copied()));
+        let answering = answers.iter().filter(|(_, said)| *said != Witness::Down).map(|(peer, _)| *peer);
+        if self.await_also(answering.chain(with_address).chain(named.into_iter().flatten())) {
             let _this_run_remembers = self.store_awaited();
             return None;
         }
-        Some(Arrival::of(&witnesses, has_pins, is_early))
+        Some(match Arrival::of(&witnesses, has_pins, is_early) {
+            Arrival::Complete if self.are_witnesses_behind(&answers).await => Arrival::Unproven,
+            arrival => arrival,
+        })
+    }
+
+    /// They are if they have missed the invitation of a member that can have more.
+    async fn are_witnesses_behind(&self, answers: &[(PeerId, Witness)]) -> bool {
+        let lacks_any = || {
+            let unrecorded = self.unrecorded_members();
+            let can_have_more = |said: &Witness| !matches!(said, Witness::New | Witness::Level);
+            answers
+                .iter()
+                .any(|(peer, said)| can_have_more(said) && unrecorded.as_ref().is_ok_and(|all| all.contains(peer)))
+        };
+        if !lacks_any() {
+            return false;
+        }
+        let level = answers.iter().filter(|(_, said)| *said == Witness::Level);
+        let receiving = join_all(level.map(|(peer, _)| self.parts.consensus.catch_up_with_records(*peer)));
+        in_time(&*self.parts.clock, ANSWER_MAX, receiving).await;
+        lacks_any()
+    }
+
+    /// With a leader, the wait ends when each awaited member is in the records or in the cluster, or was removed.
+    async fn look_for_former_members(&self) -> Result<Arrival, ClusterError> {
+        let mut awaited = BTreeSet::new();
+        for peer in &self.unrecorded_members()? - &self.parts.consensus.peers().await? {
+            awaited.extend((!self.was_removed(peer).await?).then_some(peer));
+        }
+        let arrival = if awaited.is_empty() { Arrival::Complete } else { Arrival::Unproven };
+        *self.awaited.lock() = Some(awaited);
+        Ok(arrival)
     }
 
     /// Followers can have the changes of a peer whose invitation has ended. A member that has begun without pins does not know of

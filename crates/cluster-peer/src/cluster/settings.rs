@@ -193,6 +193,7 @@ impl MainCluster {
     /// The same, with what each uses then.
     pub(super) async fn settings_of_others(&self) -> Result<Answers, ClusterError> {
         let mut members = self.roster.voters().await?;
+        members.extend(self.awaited_and_away());
         members.remove(&self.parts.rpc.me());
         let answers = join_all(members.iter().map(|peer| self.settings_at(*peer))).await;
         self.load_settings()?;

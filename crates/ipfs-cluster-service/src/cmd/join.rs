@@ -120,8 +120,5 @@ pub(super) fn as_existing_peer(
 
 /// Adds the member to the peers that this one connects to at each start.
 pub(super) fn remember(folder: &Folder, configuration: &Configuration, member: Multiaddr) -> Result<(), Failure> {
-    let file = &configuration.cluster.peerstore_file;
-    let others = folder.addresses_in(file).into_iter().filter(|known| *known != member);
-    let addresses: Vec<Multiaddr> = [member.clone()].into_iter().chain(others).collect();
-    folder.write_peers(file, &addresses).map(drop).doing("saving peers to peerstore")
+    folder.add_peer(&configuration.cluster.peerstore_file, &member).doing("saving peers to peerstore")
 }

@@ -226,29 +226,71 @@ fn proc_a_folder_from_a_cluster_with_users_does_not_close_the_peer_that_it_joins
     until_refused(&second, &["pin", "ls"], "unauthorized");
 }
 
-#[test]
-fn proc_a_founder_that_has_lost_its_trust_in_the_members_waits_for_their_pinset() {
-    let Some(machines) = Machines::new() else { return };
-    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+/// A founder without users, which trusts only the peers that it invites.
+fn found_without_users(first: &Host, consensus: &str) -> Terminal {
     let mut program = service();
     program.env("CLUSTER_CRDT_TRUSTEDPEERS", "[]");
-    let founder = first.start(program, &["up"], "").until_up();
+    let founder = first.start(program, &["up", "--consensus", consensus], "").until_up();
     first.until(&["health"], "ok\n", 1);
-    let joined = start(&second, first.run(ctl(), &["peers", "invite"]).stdout.trim()).until_up();
-    until_peerstore_has(&first, "# member");
-    drop((joined, founder));
-    keep_only_settings(&first);
-    let export = first.home.path().join("pins.json");
-    std::fs::write(&export, "earlier").expect("written");
+    founder
+}
 
-    first.start(service(), &["state", "export", "-f", export.to_str().expect("text")], "").failure();
-    let _restored = first.start(service(), &["daemon"], "");
+fn invited(by: &Host, host: &Host) -> Terminal {
+    start(host, by.run(ctl(), &["peers", "invite"]).stdout.trim()).until_up()
+}
 
-    assert_eq!(std::fs::read(&export).expect("read"), b"earlier");
+/// Returns the ID of the member that the peer waits for.
+fn until_it_awaits_a_member(host: &Host) -> String {
     eventually(|| {
-        let health = first.run(ctl(), &["health"]).stdout;
-        if health.contains("no member that has the pinset has sent it") { Ok(()) } else { Err(health) }
-    });
+        let health = host.run(ctl(), &["health"]).stdout;
+        let awaited = health.split_once("peers rm` (").and_then(|(_, rest)| rest.split_once(')'));
+        awaited.filter(|_| health.contains("no member that has the pinset")).map(|(id, _)| id.to_owned()).ok_or(health)
+    })
+}
+
+#[test]
+fn proc_a_founder_that_has_lost_its_trust_in_the_members_waits_for_their_pinset() {
+    for consensus in ["crdt", "raft"] {
+        let Some(machines) = Machines::new() else { return };
+        let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+        let founder = found_without_users(&first, consensus);
+        let joined = invited(&first, &second);
+        until_peerstore_has(&first, "# member");
+        drop((joined, founder));
+        keep_only_settings(&first);
+        let export = first.home.path().join("pins.json");
+        std::fs::write(&export, "earlier").expect("written");
+
+        first.start(service(), &["state", "export", "-f", export.to_str().expect("text")], "").failure();
+        let _restored = first.start(service(), &["daemon"], "");
+
+        assert_eq!(std::fs::read(&export).expect("read"), b"earlier");
+        let member = until_it_awaits_a_member(&first);
+        assert_eq!(first.run(ctl(), &["peers", "rm", "--force", &member]).code, 0);
+        first.until(&["health"], "ok\n", 1);
+    }
+}
+
+#[test]
+fn proc_a_member_that_has_missed_an_invitation_does_not_prove_the_pinset() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second, third] = [1, 2, 3].map(|number| Host::new(&machines, number));
+    let founder = found_without_users(&first, "crdt");
+    let command = founder.invitation();
+    let member = invited(&first, &second);
+    assert_eq!(first.run(ctl(), &["pin", "add", "--wait", "bafkqablimvwgy3y"]).code, 0);
+    drop(founder);
+    let later = invited(&second, &third);
+    let id = third.run(ctl(), &["id"]).stdout.split(' ').next().expect("an ID").to_owned();
+    until_peerstore_has(&second, &format!("# member {id}"));
+    drop((later, member));
+    keep_only_settings(&second);
+
+    let _behind = first.start(service(), &["up"], "").until_up();
+    let _restored = second.start(service(), &Vec::from_iter(command.iter().map(String::as_str)), "").until_up();
+
+    second.until(&["pin", "ls"], "bafkqablimvwgy3y", 1);
+    assert_eq!(until_it_awaits_a_member(&second), id);
 }
 
 #[test]
