@@ -84,7 +84,15 @@ impl Bucket {
             }
             Ok(all)
         };
-        self.link.repeat(Duration::MAX, list).await.map_err(|error| self.failed("list", folder, &error))
+        self.link.repeat(Duration::MAX, list).await.map_err(|error| match error {
+            // The library ends a list at such a key.
+            object_store::Error::InvalidPath { source } => Error::Bucket(format!(
+                "cannot list {}/{folder}: {} (no backup has such an object: delete it)",
+                self.location,
+                reason(&source.to_string())
+            )),
+            error => self.failed("list", folder, &error),
+        })
     }
 
     /// An object as it is stored. `None`: it does not exist.
@@ -106,40 +114,59 @@ impl Bucket {
         Ok(self.get(name).await?.map(|stored| self.unseal(stored)))
     }
 
-    /// The same for one that was written with this size. Further bytes are damage, and would cost its last chunk.
-    pub(crate) async fn read_up_to(&self, name: &str, size: u64) -> Result<Option<Plain>> {
-        let Some(stored) = self.get(name).await? else { return Ok(None) };
-        let end = stored.len().min(usize::try_from(size).unwrap_or(usize::MAX));
+    /// Unseals an object that was written with so much content. Further bytes are damage, and would cost the last chunk of an
+    /// encrypted one.
+    pub(crate) fn unseal_up_to(&self, stored: Bytes, content: u64) -> Plain {
+        let Some(header) = self.key.as_ref().and_then(|_| encryption::header_bytes(&stored)) else {
+            return self.unseal(stored);
+        };
+        let end = encryption::stored_bytes(header, content).min(stored.len() as u64) as usize;
         let plain = self.unseal(stored.slice(..end));
-        Ok(Some(Plain { is_damaged: plain.is_damaged || end < stored.len(), ..plain }))
+        Plain { is_damaged: plain.is_damaged || end < stored.len(), ..plain }
     }
 
-    /// A range of that content, in which damaged bytes are wrong or missing. `size` is that of the object.
+    /// For such an object that has this size now: its size without what follows, and how much of the content is left.
+    pub(crate) async fn remains(&self, name: &str, size: u64, content: u64) -> Result<(u64, u64)> {
+        if self.key.is_none() {
+            return Ok((size, size));
+        }
+        let header = self.header(name, size).await?.unwrap_or_default().len();
+        Ok(match encryption::stored_bytes(header, content) {
+            whole if whole <= size => (whole, content),
+            _ => (size, encryption::bytes_before_cut(header, size)),
+        })
+    }
+
+    /// A range of the content, in which damaged bytes are wrong or missing. `size` is that of the object.
     pub(crate) async fn read_range(&self, name: &str, size: u64, range: Range<u64>) -> Result<Option<Bytes>> {
-        let get = async |range: Range<u64>| match range.start..range.end.min(size) {
-            range if range.is_empty() => Ok(Some(Bytes::new())),
-            range => self.download(name, async || self.store.get_range(&Path::from(name), range.clone()).await).await,
-        };
-        let Some(key) = &self.key else { return get(range).await };
-        let known = self.headers.borrow().get(name).cloned();
-        let header = match known {
-            Some(header) => header,
-            None => {
-                let Some(start) = get(0..HEADER_BYTES.end).await? else { return Ok(None) };
-                let header = start.slice(..encryption::header_bytes(&start).unwrap_or(0));
-                let mut headers = self.headers.borrow_mut();
-                if headers.len() >= HEADERS_MAX {
-                    headers.clear();
-                }
-                headers.insert(name.to_owned(), header.clone());
-                header
-            }
-        };
+        let Some(key) = &self.key else { return self.get_range(name, size, range).await };
+        let Some(header) = self.header(name, size).await? else { return Ok(None) };
         let stored = encryption::stored_range(&header, &range);
         let start = stored.start;
-        Ok(get(stored)
-            .await?
-            .map(|part| key.decrypt_range(Excerpt { header: &header, part: &part, start, size }, range).bytes))
+        let part = self.get_range(name, size, stored).await?;
+        Ok(part.map(|part| key.decrypt_range(Excerpt { header: &header, part: &part, start, size }, range).bytes))
+    }
+
+    /// That of an encrypted object. It is empty if it is damaged.
+    async fn header(&self, name: &str, size: u64) -> Result<Option<Bytes>> {
+        if let Some(known) = self.headers.borrow().get(name) {
+            return Ok(Some(known.clone()));
+        }
+        let Some(start) = self.get_range(name, size, 0..HEADER_BYTES.end).await? else { return Ok(None) };
+        let header = start.slice(..encryption::header_bytes(&start).unwrap_or(0));
+        let mut headers = self.headers.borrow_mut();
+        if headers.len() >= HEADERS_MAX {
+            headers.clear();
+        }
+        headers.insert(name.to_owned(), header.clone());
+        Ok(Some(header))
+    }
+
+    async fn get_range(&self, name: &str, size: u64, range: Range<u64>) -> Result<Option<Bytes>> {
+        match range.start..range.end.min(size) {
+            range if range.is_empty() => Ok(Some(Bytes::new())),
+            range => self.download(name, async || self.store.get_range(&Path::from(name), range.clone()).await).await,
+        }
     }
 
     /// Encrypts content, if the location has a key.

@@ -2,6 +2,7 @@
 //! there is no local state that could be lost or out of date.
 
 use crate::bucket::{Listed, SMALL_AT_ONCE};
+use crate::encryption::Plain;
 use crate::error::{Error, Result};
 use crate::index::{self, Entry, Index, UNKNOWN_LINKS};
 use crate::job::Job;
@@ -53,10 +54,8 @@ pub(crate) struct Placed {
 pub(crate) enum Purpose {
     /// Unreliable packs are left out, and missing indexes are written.
     Backup,
-    /// A pack whose blocks cannot be listed is reported.
-    Restore,
-    /// Such a pack is an error, because the blocks below its own would count as unneeded.
-    Prune,
+    /// Unreliable packs come last, with the blocks that they can still have.
+    Read,
 }
 
 impl Catalog {
@@ -86,12 +85,15 @@ impl Catalog {
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
-            let (index, _) = match purpose {
-                Purpose::Prune => index_of(job, &name).await?,
-                _ => job.unless_damaged(index_of(job, &name).await).await?.unwrap_or_default(),
-            };
-            let size = listed.size.min(index.pack_bytes_max());
-            catalog.add_listed(name, Listed { size, ..listed }, true, &index.entries_within(size))?;
+            let (mut index, is_whole) = index_of(job, &name).await?;
+            let mut size = listed.size;
+            if is_whole {
+                let remains = job.bucket.remains(&pack::path(&name), size, index.content_bytes()).await;
+                let left;
+                (size, left) = job.unless_damaged(remains).await?.unwrap_or((size, size));
+                index.entries.retain(|entry| entry.range().end <= left);
+            }
+            catalog.add_listed(name, Listed { size, ..listed }, true, &index.entries)?;
         }
         Ok(catalog)
     }
@@ -215,8 +217,18 @@ pub(crate) async fn index_of(job: &Job, name: &str) -> Result<(Index, bool)> {
     if let Some(index) = read_index(job, name).await? {
         return Ok((index, true));
     }
-    let (entries, damage) = pack::scan(&job.bucket.read(&pack::path(name)).await?.unwrap_or_default().bytes);
+    let plain = job.unless_damaged(job.bucket.read(&pack::path(name)).await).await?.flatten();
+    let (entries, damage) = pack::scan(&plain.unwrap_or_default().bytes);
     Ok((Index { entries, stored_bytes: None }, damage.is_none()))
+}
+
+/// The content of a pack. `None`: it does not exist.
+pub(crate) async fn read_pack(job: &Job, name: &str, index: Option<&Index>) -> Result<Option<Plain>> {
+    let Some(stored) = job.bucket.get(&pack::path(name)).await? else { return Ok(None) };
+    let Some(index) = index else { return Ok(Some(job.bucket.unseal(stored))) };
+    let has_other_size = index.stored_bytes.is_some_and(|size| size as usize != stored.len());
+    let plain = job.bucket.unseal_up_to(stored, index.content_bytes());
+    Ok(Some(Plain { is_damaged: plain.is_damaged || has_other_size, ..plain }))
 }
 
 /// `None`: it is missing, damaged or unreadable. Its pack says the same.

@@ -107,13 +107,17 @@ pub(crate) fn stored_range(header: &[u8], range: &Range<u64>) -> Range<u64> {
 
 /// Whether an object of this size can have so many bytes of content.
 pub(crate) fn fits(stored: u64, content: u64) -> bool {
-    stored.checked_sub(content + content.div_ceil(CHUNK_BYTES) * TAG_BYTES).is_some_and(|it| HEADER_BYTES.contains(&it))
+    stored.checked_sub(stored_bytes(0, content)).is_some_and(|it| HEADER_BYTES.contains(&it))
 }
 
-/// How many of its `content` bytes can be decrypted, if an object of the size `stored` is cut to the size `left`.
-pub(crate) fn bytes_before_cut(content: u64, stored: u64, left: u64) -> u64 {
-    let header = stored.saturating_sub(content + content.div_ceil(CHUNK_BYTES) * TAG_BYTES);
-    if left < stored { left.saturating_sub(header) / STORED_CHUNK_BYTES * CHUNK_BYTES } else { content }
+/// The size of an object with a header and a content of these sizes.
+pub(crate) fn stored_bytes(header: usize, content: u64) -> u64 {
+    header as u64 + content + content.div_ceil(CHUNK_BYTES) * TAG_BYTES
+}
+
+/// How many bytes of content can be decrypted in an object that is cut to this size.
+pub(crate) fn bytes_before_cut(header: usize, size: u64) -> u64 {
+    size.saturating_sub(header as u64) / STORED_CHUNK_BYTES * CHUNK_BYTES
 }
 
 /// A seek to the first byte of a chunk would read the last chunk too, unless the reader is in that chunk already.

@@ -10,7 +10,6 @@
 //! That follows from the entries unless the pack is encrypted, so only such packs have version 2.
 
 use crate::bucket::Bucket;
-use crate::encryption;
 use crate::error::Result;
 use bytes::{Buf, BufMut, Bytes};
 use cluster_types::Cid;
@@ -42,17 +41,9 @@ pub(crate) struct Entry {
 }
 
 impl Index {
-    /// What follows in its pack is not a part of that.
-    pub(crate) fn pack_bytes_max(&self) -> u64 {
-        self.stored_bytes.map_or(u64::MAX, u64::from)
-    }
-
-    /// The blocks that are left if its pack has this size.
-    pub(crate) fn entries_within(mut self, size: u64) -> Vec<Entry> {
-        let content = self.entries.last().map_or(0, |last| last.range().end);
-        let end = self.stored_bytes.map_or(size, |stored| encryption::bytes_before_cut(content, stored.into(), size));
-        self.entries.retain(|entry| entry.range().end <= end);
-        self.entries
+    /// The size of its pack, without encryption.
+    pub(crate) fn content_bytes(&self) -> u64 {
+        self.entries.last().map_or(0, |last| last.range().end)
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) struct Job {
     /// The first damage that the job has met, also if it could work around it.
     first_damage: OnceCell<String>,
     pub(crate) found_damage: Notify,
+    has_met_unreadable: Cell<bool>,
 }
 
 impl Job {
@@ -63,6 +64,7 @@ impl Job {
             damaged: RefCell::default(),
             first_damage: OnceCell::new(),
             found_damage: Notify::new(),
+            has_met_unreadable: Cell::new(false),
         }
     }
 
@@ -152,8 +154,14 @@ impl Job {
         self.damaged.borrow().iter().filter_map(|path| pack::name_in(path)).map(str::to_owned).collect()
     }
 
+    /// Whether an object has failed whose bytes can be good.
+    pub(crate) fn has_met_unreadable(&self) -> bool {
+        self.has_met_unreadable.get()
+    }
+
     /// Reports a damaged or unreadable object, for a job that continues without it.
     pub(crate) async fn unless_damaged<T>(&self, result: Result<T>) -> Result<Option<T>> {
+        self.has_met_unreadable.update(|has| has || matches!(result, Err(Error::Unreadable { .. })));
         match result {
             Err(Error::Damaged { name, problem } | Error::Unreadable { name, problem }) => {
                 self.object_damaged(name, problem).await;

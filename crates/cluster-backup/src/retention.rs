@@ -44,7 +44,8 @@ impl Retention {
     }
 
     /// `ids` begin with the latest. Periods go by the dates, and count back from each backup whose date no later one has reached: any of
-    /// these can be the last with a true one. One period stays in addition, because that date can be wrong too.
+    /// these can be the last with a true one. One period stays in addition, because that date can be wrong too. They also count
+    /// back from the latest backup, without the dates that are ahead of a later one.
     ///
     /// A period keeps each backup after which the dates leave it or step back. So its true last one stays next to any with a wrong
     /// date, and the backup that shows this stays as long: it ends a later period.
@@ -60,16 +61,20 @@ impl Retention {
         ];
         let by_date = BTreeSet::from_iter(ids.iter().copied());
         let mut unreached = Vec::new();
+        let mut in_order = Vec::new();
         for id in ids {
             unreached.extend(unreached.last().is_none_or(|later| id > later).then_some(*id));
+            in_order.extend(in_order.last().is_none_or(|later| id < later).then_some(*id));
         }
         let mut kept = BTreeSet::from_iter(ids.iter().copied().take(self.last.max(1) as usize));
         for (count, period) in rules.into_iter().filter(|(count, _)| *count > 0) {
             let mut periods = BTreeSet::new();
-            for until in &unreached {
-                let earlier = by_date.range(..=*until).rev().map(|id| period(id));
+            let from_each = unreached.iter().map(|until| Vec::from_iter(by_date.range(..=*until).rev().copied()));
+            for earlier in from_each.chain([in_order.clone()]) {
                 let mut seen = BTreeSet::new();
-                periods.extend(earlier.filter(|it| seen.insert(it.clone())).take(count as usize + 1));
+                periods.extend(
+                    earlier.into_iter().map(period).filter(|it| seen.insert(it.clone())).take(count as usize + 1),
+                );
             }
             for (next, id) in ids.iter().zip(ids.iter().skip(1)) {
                 let is_last = period(next) != period(id) || time_of(next) < time_of(id);
@@ -232,6 +237,16 @@ mod tests {
     #[test]
     fn the_true_days_stay_between_dates_in_the_future_and_in_the_past() {
         let ids = ids([900, 901, 902, 903, 500, 501, 502, 100]);
+        let all = Vec::from_iter(ids.iter().map(|id| complete(id)));
+
+        let kept = Retention { last: 1, daily: 3, ..Retention::default() }.kept(&all);
+
+        assert!(ids[4..].iter().all(|id| kept.contains(id.as_str())), "{kept:?}");
+    }
+
+    #[test]
+    fn the_true_days_stay_if_the_clock_is_ahead_again() {
+        let ids = ids([900, 901, 902, 903, 500, 501, 502, 904]);
         let all = Vec::from_iter(ids.iter().map(|id| complete(id)));
 
         let kept = Retention { last: 1, daily: 3, ..Retention::default() }.kept(&all);

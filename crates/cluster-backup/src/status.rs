@@ -96,7 +96,7 @@ fn problems_at(remembered: &Remembered, place: &str, damaged: &BTreeSet<String>,
         let advice = "run `ipfs-cluster-ctl backup create`, which uploads their blocks again, and then `backup verify`";
         all.push(format!("CAR files of the backups are damaged, such as {} ({advice})", pack::path(name)));
     }
-    if checked.is_unread_copy {
+    if checked.is_unread_copy && vanished.is_empty() {
         let advice = "run `ipfs-cluster-ctl backup verify`";
         all.push(format!(
             "the backups have another address now, or can be a copy, and were not read there yet ({advice})"

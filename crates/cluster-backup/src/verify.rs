@@ -44,7 +44,8 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     report_vanished(job, &survey).await;
     let remembered = history.read().await?;
     let before = remembered.checked(&history.place).unwrap_or_default();
-    let share = share.filter(|_| !before.is_unread_copy);
+    // While backups are away, no check ends that doubt.
+    let share = share.filter(|_| !before.is_unread_copy || !survey.vanished.is_empty());
     let suspects = remembered.suspects(&history.place);
     // Another place can be the same location.
     let known_damaged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
@@ -244,8 +245,8 @@ async fn check_packs(
 pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, bool)> {
     let index = job.unless_damaged(job.bucket.read(&index::path(name)).await).await?.flatten();
     let index = index.map(|plain| index::decode(&plain.bytes));
-    let size = index.as_ref().and_then(Option::as_ref).map_or(u64::MAX, index::Index::pack_bytes_max);
-    let plain = match job.unless_damaged(job.bucket.read_up_to(&pack::path(name), size).await).await? {
+    let read = catalog::read_pack(job, name, index.as_ref().and_then(Option::as_ref)).await;
+    let plain = match job.unless_damaged(read).await? {
         Some(Some(plain)) => plain,
         Some(None) if pack::list(&job.bucket, pack::FOLDER, pack::SUFFIX).await?.contains_key(name) => {
             job.object_damaged(pack::path(name), "is listed, and the server does not find it").await;
@@ -259,7 +260,7 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
     let (found, damage) = pack::scan(&plain.bytes);
     let index = index.flatten().map(|index| index.entries);
     let differs = index.as_ref().is_some_and(|index| *index != found);
-    let damage = plain.is_damaged.then(|| "a part of it cannot be decrypted".into()).or(damage);
+    let damage = plain.is_damaged.then(|| "it has another size, or a part of it cannot be decrypted".into()).or(damage);
     let Some(damage) = damage.or_else(|| differs.then(|| "it differs from its index".into())) else {
         return Ok((found, true));
     };

@@ -47,7 +47,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     let is_unreadable = |backup: &&Stored| matches!(backup.manifest, Some(Err(Flaw::Unreadable(_))));
     all.iter().filter(is_unreadable).try_for_each(Stored::check_manifest)?;
     job.accept();
-    let catalog = Catalog::load(job, Purpose::Prune).await?;
+    let catalog = Catalog::load(job, Purpose::Read).await?;
     let remembered = history.read().await?;
     let damaged = survey.damaged(&remembered);
     let mut retained = retained(job, all, &damaged, order).await;
@@ -221,6 +221,13 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                 if let Some(loss) = loss {
                     let problem = format!("lacks content of {}, so nothing was pruned: {loss}", pin.cid);
                     return Err(Error::damaged(format!("the backup {}", backup.id), problem));
+                }
+                if walk.lack().is_some() && job.has_met_unreadable() {
+                    return Err(Error::Invalid(format!(
+                        "nothing was pruned, because a CAR file that cannot be read can have what {} lacks (make it readable, or \
+                         accept its loss by deleting it and its file in `index`)",
+                        pin.cid
+                    )));
                 }
                 if was_saved {
                     let names = Vec::from_iter(missing_packs.iter().take(3).map(|name| pack::path(name))).join(", ");

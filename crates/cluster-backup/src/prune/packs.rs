@@ -68,7 +68,9 @@ pub(super) async fn remove(
             }
             Ok(copied)
         };
+        let before = copies.packs().len();
         let mut copied = packing(job, &job.new_id(), copies, rewrite).await?;
+        this.read_copies(before).await?;
         are_all_copied &= copied.len() == round.len();
         last.extend(copied.extract_if(.., |number| this.unlisted.contains(number)));
         this.delete(&copied, seen).await?;
@@ -96,6 +98,21 @@ impl Removal<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Fails unless the new packs from this number on have arrived whole.
+    async fn read_copies(&self, first: usize) -> Result<()> {
+        let names = Vec::from_iter(self.copies.packs()[first..].iter().map(|pack| pack.name.clone()));
+        for name in names {
+            let (good, is_whole) = verify::check_pack(self.job, &name).await?;
+            if !is_whole {
+                retired::retire_as_damaged(&self.job.bucket, &name).await?;
+            }
+            if !is_whole || good.is_empty() {
+                return Err(Error::Conflict(format!("{} was pruned or damaged meanwhile", pack::path(&name))));
+            }
+        }
+        Ok(())
     }
 
     fn name_of(&self, number: u32) -> String {
@@ -153,8 +170,9 @@ impl Removal<'_> {
     async fn copy(&mut self, packer: &Packer<'_>, number: u32) -> Result<bool> {
         let job = self.job;
         let entries = self.blocks_to_copy(number).await?;
-        let size = self.catalog.packs()[number as usize].size;
-        let bytes = match job.unless_damaged(job.bucket.read_up_to(&self.catalog.path_of(number), size).await).await? {
+        let name = self.name_of(number);
+        let index = catalog::read_index(job, &name).await?;
+        let bytes = match job.unless_damaged(catalog::read_pack(job, &name, index.as_ref()).await).await? {
             Some(read) => read.ok_or_else(|| self.changed(number))?.bytes,
             None => Default::default(),
         };

@@ -119,6 +119,11 @@ async fn report_choice(
         for Stored { id, .. } in later.iter().filter(is_in_time).filter(is_unfinished) {
             job.note(format!("the later backup {id} has no manifest: `--backup {id}` restores what it has")).await;
         }
+        let can_be_later =
+            |it: &&Stored| it.sequence() == 0 && it.id > backup.id && matches!(it.manifest, Some(Err(_)));
+        for Stored { id, .. } in survey.backups.iter().filter(is_in_time).filter(can_be_later) {
+            job.object_damaged(manifest::path(id, MANIFEST), "is damaged, so an earlier backup is restored").await;
+        }
         for id in survey.vanished_after(backup, order.at) {
             job.object_damaged(manifest::path(id, MANIFEST), "is missing, so an earlier backup is restored").await;
         }
@@ -142,7 +147,7 @@ async fn restore_pins(
     order: &RestoreOrder,
 ) -> Result<Met> {
     let has_skipped = &Cell::new(false);
-    let catalog = Catalog::load(job, Purpose::Restore).await?;
+    let catalog = Catalog::load(job, Purpose::Read).await?;
     let claims = Claims::new(job, rpc)?;
     let versions = Versions::of_backup(job, backup).await?;
     let restorer = Restorer {

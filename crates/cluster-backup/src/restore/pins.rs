@@ -81,7 +81,7 @@ impl Restorer<'_> {
     }
 
     /// Sends the content of a pin of the cluster to its holders, unless one has it. It is reported as for a restore. Returns whether
-    /// it was not sent.
+    /// a retry can bring more.
     pub(super) async fn refill(&self, pin: Pin, content: Content) -> Result<bool> {
         let outcome = async {
             match self.holders(&Requests::shared(pin.clone()), &pin).await? {
@@ -99,7 +99,7 @@ impl Restorer<'_> {
             }
             outcome => outcome,
         };
-        let is_unsent = outcome.is_err();
+        let is_unsent = outcome.is_err() || matches!(outcome, Ok(Outcome::Lacking(_))) && self.job.has_met_unreadable();
         self.report(pin, outcome).await.map(|()| is_unsent)
     }
 
@@ -195,8 +195,9 @@ impl Restorer<'_> {
         let existing = self.existing(&combined).await?;
         let mut staying = self.unexpired(existing.clone()).by_owner;
         let mut to_log = Vec::new();
-        for (owner, pin) in saved.by_owner.into_iter().filter(|(owner, _)| !staying.contains_key(owner)) {
-            to_log.extend(Some(self.lasting(owner, pin).await?).filter(|(owner, _)| !staying.contains_key(owner)));
+        for (owner, pin) in saved.by_owner {
+            let request = self.lasting(staying.contains_key(&owner), owner, pin).await?;
+            to_log.extend(Some(request).filter(|(owner, _)| !staying.contains_key(owner)));
         }
         let mut all = Requests { allocations: saved.allocations, by_owner: staying.clone() };
         all.by_owner.extend(to_log.iter().cloned());
@@ -216,15 +217,15 @@ impl Restorer<'_> {
         self.store(&pin, holders, to_log, existing.cid().is_some(), content).await
     }
 
-    /// A cluster begins to follow a name that comes from a backup, and then removes its old versions. So one that must stay becomes
-    /// an ordinary pin. Where a client has followed the name, the peer sees to that.
-    async fn lasting(&self, owner: Owner, pin: Pin) -> Result<(Owner, Pin)> {
+    /// A later lookup removes a version that `exists`, or whose name the cluster begins to follow. So one that must stay becomes an
+    /// ordinary pin. For the others, the peer decides that.
+    async fn lasting(&self, exists: bool, owner: Owner, pin: Pin) -> Result<(Owner, Pin)> {
         let can_be_version = self.is_named && (owner.is_followed() || owner == Owner::SHARED);
         let paths = Vec::from_iter(Followed::all(&pin.options).map(|(path, _)| path.to_owned()));
         for path in paths.iter().filter(|_| can_be_version) {
             let records = self.rpc.call::<Accounts::Records>(Target::Local, Following::prefix(path)).await?;
-            if Following::new(path, records).is_inherited() {
-                self.job.note(format!("{} is an ordinary pin here, and no version of {path}", pin.cid)).await;
+            if exists || Following::new(path, records).is_inherited() {
+                self.job.note(format!("{} stays as an ordinary pin, whatever {path} leads to", pin.cid)).await;
                 return Ok(follow::as_ordinary(pin, path, self.job.clock.now().wall));
             }
         }

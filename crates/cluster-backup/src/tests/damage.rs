@@ -499,7 +499,7 @@ async fn no_block_of_the_last_chunk_of_a_cut_encrypted_pack_is_in_the_catalog() 
     world.change(&name, |bytes| bytes.truncate(bytes.len() - 1)).await;
     let (job, _reports) = world.job(0);
 
-    let catalog = Catalog::load(&job, Purpose::Restore).await.unwrap();
+    let catalog = Catalog::load(&job, Purpose::Read).await.unwrap();
 
     let cut = catalog.packs().iter().find(|it| pack::path(&it.name) == name).cloned().unwrap();
     assert_eq!(cut.data_bytes, 0);
@@ -532,4 +532,52 @@ async fn a_backup_that_has_vanished_is_listed_as_damaged() {
     let listed = world.history().survey(&world.bucket(0)).await.unwrap().summaries();
 
     assert_eq!(Vec::from_iter(listed.iter().map(|backup| backup.state)), [Damaged, Complete]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pack_that_is_encrypted_again_costs_no_block() {
+    let whole = World::with(&[1]).encrypted();
+    whole.create(1).await.unwrap();
+    let name = whole.names(pack::FOLDER).await.remove(0);
+    // Each header has a random size.
+    for _ in 0..8 {
+        let world = whole.fork();
+        let bucket = world.bucket(0);
+        let content = bucket.read(&name).await.unwrap().unwrap().bytes;
+        bucket.put(&name, bucket.seal(content.into())).await.unwrap();
+
+        assert_eq!((world.read_back().await, world.verify().await.1), (1, vec![Complete]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pack_that_is_unreadable_with_its_index_goes_once_the_backups_are_whole_without_it() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.remove(0);
+    world.faults.unreadable.lock().extend([index::path(pack::name_in(&name).unwrap()), name.clone()]);
+    assert!(world.prune(1).await.is_err());
+    assert!(world.names(pack::FOLDER).await.contains(&name));
+
+    world.create(1).await.unwrap();
+    world.prune(1).await.unwrap();
+
+    assert_eq!(world.verify().await, (vec![], vec![Complete]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_keeps_a_pack_whose_copy_has_not_arrived_whole() {
+    let world = World::with(&Vec::from_iter(1..=9));
+    world.create(1).await.unwrap();
+    let mut has_copied = false;
+    for file in 1..=9 {
+        let world = world.fork();
+        world.set(&[file]);
+        world.create(1).await.unwrap();
+        world.faults.cuts_packs.store(true, std::sync::atomic::Ordering::Relaxed);
+
+        has_copied |= world.prune(1).await.is_err();
+
+        assert_eq!(world.read_back().await, 1, "{file}");
+    }
+    assert!(has_copied);
 }

@@ -13,12 +13,15 @@ use object_store::{
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     pub(super) unreadable: Mutex<BTreeSet<String>>,
     /// These are listed, and not found.
     pub(super) absent: Mutex<BTreeSet<String>>,
+    /// Whether new packs lose their last byte.
+    pub(super) cuts_packs: AtomicBool,
     /// The most bytes of all objects.
     pub(super) quota: Mutex<Option<u64>>,
 }
@@ -55,6 +58,10 @@ impl ObjectStore for Faulty {
             if used + payload.content_length() as u64 > quota {
                 return Err(Error::Generic { store: "faulty", source: "the quota is reached".into() });
             }
+        }
+        if self.faults.cuts_packs.load(Ordering::Relaxed) && path.as_ref().ends_with(crate::pack::SUFFIX) {
+            let bytes = bytes::Bytes::from(payload);
+            return self.inner.put_opts(path, bytes.slice(..bytes.len() - 1).into(), options).await;
         }
         self.inner.put_opts(path, payload, options).await
     }

@@ -507,6 +507,7 @@ async fn a_check_does_not_count_for_an_older_copy_that_is_taken_over() {
         world.bucket(0).delete(name).await.unwrap();
     }
 
+    world.create(1).await.unwrap();
     world.take_over().await.unwrap();
 
     assert!(world.problems().await.concat().contains("not read there yet"));

@@ -133,7 +133,7 @@ impl Model {
     /// Restores every backup that was reported complete and is still listed.
     async fn check(&mut self) -> Result<(), String> {
         let job = self.world.job(0).0;
-        let catalog = Catalog::load(&job, Purpose::Restore).await.unwrap();
+        let catalog = Catalog::load(&job, Purpose::Read).await.unwrap();
         let listed = manifest::list(&job.bucket).await.unwrap();
         let mut by_id = BTreeMap::new();
         for backup in listed.iter().filter(|backup| backup.manifest.is_some()) {
@@ -193,7 +193,7 @@ impl Model {
             |files: &Vec<u8>| Vec::from_iter(files.iter().flat_map(|file| blocks_of(*file)).map(|(cid, _)| cid));
         let throughout = before.iter().filter(|(id, _)| self.retained.contains_key(*id));
         let needed = BTreeSet::from_iter(throughout.flat_map(|(_, files)| cids_of(files)));
-        let catalog = Catalog::load(&self.world.job(0).0, Purpose::Restore).await.unwrap();
+        let catalog = Catalog::load(&self.world.job(0).0, Purpose::Read).await.unwrap();
         let all = Vec::from_iter(self.world.blocks.borrow().keys().copied());
         self.lost.extend(all.into_iter().filter(|cid| !needed.contains(cid) && catalog.get(*cid).unwrap().is_some()));
         self.lost = &self.lost - &self.good_blocks().await;

@@ -217,7 +217,7 @@ impl World {
     /// Reads all finished backups as a restore does, and compares the bytes. Returns their number, or what is lacking.
     pub(super) async fn try_read_back(&self) -> Result<usize, String> {
         let job = self.job(0).0;
-        let catalog = Catalog::load(&job, Purpose::Restore).await.unwrap();
+        let catalog = Catalog::load(&job, Purpose::Read).await.unwrap();
         let mut backups = manifest::list(&job.bucket).await.unwrap();
         backups.retain(|backup| backup.manifest.is_some());
         for backup in &backups {
