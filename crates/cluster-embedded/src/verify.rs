@@ -109,8 +109,6 @@ impl CheckPass for Pass {
         {
             problems.push(format!("cannot read {root}: {error}"));
         }
-        // Absent blocks can have arrived, and are lost if they vanish from now on.
-        node.doubt_files();
         let searched = node.blocking(|node| node.trace_files().and(node.trace_imports())).await;
         problems.extend(searched.err().map(|error| error.to_string()));
         problems.extend(node.files_warning().into_iter().chain(node.own.imports.warning(node.store.damages())));

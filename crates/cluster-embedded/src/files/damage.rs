@@ -20,10 +20,12 @@ const ABSENT: &str = "files-absent";
 const PARTIAL: &str = "files-partial";
 
 /// The result of the last search.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct FilesDamage {
     /// How often the store had noticed damage when it began.
     damages: Option<u64>,
+    /// The size of the store when the list was last compared with it.
+    stored_bytes: u64,
     root: Option<Cid>,
     lost: Option<Cid>,
 }
@@ -76,15 +78,15 @@ impl Node {
         Ok(roots)
     }
 
-    /// Searches after a start, after new damage, as long as there is any, and after changes of a tree with absent blocks.
+    /// Searches after a start, after new damage, as long as there is any, and if the list of absent blocks can be outdated.
     pub(crate) fn trace_files(&self) -> Result<(), BlockError> {
-        let damages = Some(self.store.damages());
+        let (damages, stored_bytes) = (Some(self.store.damages()), self.store.bytes());
         let Some(root) = stored_root(&*self.own.datastore)? else { return Ok(()) };
-        let last = self.own.files_damage.lock();
-        if last.damages == damages && last.lost.is_none() && (last.root == Some(root) || !self.noted()?.exists()) {
+        let last = *self.own.files_damage.lock();
+        if last.damages == damages && last.lost.is_none() && !self.can_list_be_outdated(last, root)? {
+            self.own.files_damage.lock().stored_bytes = stored_bytes;
             return Ok(());
         }
-        drop(last);
         let noted = self.noted()?;
         let gaps = self.search_files(root, &noted)?;
         let lost = gaps.lost.first().copied();
@@ -96,12 +98,12 @@ impl Node {
             return Ok(());
         }
         self.update_list(root, &noted, &gaps)?;
-        *self.own.files_damage.lock() = FilesDamage { damages, root: Some(root), lost };
+        *self.own.files_damage.lock() = FilesDamage { damages, stored_bytes, root: Some(root), lost };
         Ok(())
     }
 
     /// Makes the next call of [`trace_files`](Self::trace_files) search.
-    pub(crate) fn doubt_files(&self) {
+    pub(super) fn doubt_files(&self) {
         self.own.files_damage.lock().damages = None;
     }
 
@@ -112,6 +114,16 @@ impl Node {
                  `ipfs-cluster-ctl backup restore --node PEER`, or give up what needs it with `ipfs files rm --force PATH`)"
             )
         })
+    }
+
+    /// It can after a change of the tree, and when a listed block has arrived. That one is lost if it vanishes again.
+    fn can_list_be_outdated(&self, last: FilesDamage, root: Cid) -> Result<bool, BlockError> {
+        if last.root == Some(root) && last.stored_bytes == self.store.bytes() {
+            return Ok(false);
+        }
+        let noted = self.noted()?;
+        let has_arrived = |cid: &Cid| self.store.knows(cid).unwrap_or(true);
+        Ok(last.root != Some(root) && noted.exists() || noted.absent.iter().flatten().any(has_arrived))
     }
 
     fn noted(&self) -> Result<Noted, BlockError> {

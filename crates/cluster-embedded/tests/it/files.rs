@@ -217,6 +217,19 @@ async fn a_link_to_absent_content_excuses_no_other_block_that_a_new_index_lacks(
 }
 
 #[tokio::test]
+async fn an_absent_block_leaves_the_list_when_it_arrives() {
+    let made = node();
+    link(&made, "a", 1, false).await;
+    assert_eq!(problems(&made).await, [""; 0]);
+    let list = made.folder.path().join("files-absent");
+    assert!(list.exists());
+
+    put(&made.node, &file(&bytes(1, 600_000)).1).await;
+
+    until(&made, async || !list.exists()).await;
+}
+
+#[tokio::test]
 async fn what_a_restore_of_the_files_lacks_is_lost() {
     let made = node();
     link(&made, "a", 1, false).await;
