@@ -107,6 +107,8 @@ pub struct Wanted {
     pub rpc: Rpc,
     /// What else a garbage collection must keep. `None`: nothing.
     pub gc_roots: Option<GcRootsPort>,
+    /// Whether the peer can leave the pins for every peer to others. Then `gc_roots` says which of them stay.
+    pub is_limited: bool,
 }
 
 /// The connector: the node as a component of the peer.
@@ -443,6 +445,12 @@ impl IpfsConnector for Embedded {
         self.delivered.settle(&*self.node.clock).await;
         self.node.blocking(|node| node.end_grace(Grace::Unpinned, Duration::ZERO)).await?;
         self.collect().await
+    }
+
+    async fn make_room(&self) -> Result<(), ConnectorError> {
+        self.delivered.settle(&*self.node.clock).await;
+        self.end_graces().await?;
+        if self.node.blocking(Node::has_lost_graces).await? { Ok(()) } else { self.collect().await.map(drop) }
     }
 
     async fn purge(&self, blocks: Vec<Cid>) -> Result<Purged, ConnectorError> {

@@ -110,7 +110,7 @@ impl Wanted {
             after = page.last().map(|pin| pin.cid);
             for pin in page {
                 // A pin without allocations belongs to every peer.
-                if pin.allocations.is_empty() || pin.allocations.contains(&self.rpc.me()) {
+                if pin.allocations.is_empty() && !self.is_limited || pin.allocations.contains(&self.rpc.me()) {
                     if !given_up.contains(&pin.cid) {
                         root(match depth_of(pin.max_depth) {
                             Some(0) => Root::Single(*pin.cid),

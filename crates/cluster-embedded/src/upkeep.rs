@@ -60,7 +60,7 @@ impl Embedded {
     }
 
     /// Ends the graces that are over, also by the settings that other members have.
-    async fn end_graces(&self) -> Result<(), ConnectorError> {
+    pub(crate) async fn end_graces(&self) -> Result<(), ConnectorError> {
         let node = &self.node;
         node.blocking(Node::begin_lost_graces).await?;
         if !node.blocking(|node| node.has_older_grace(Grace::Unpinned, *node.own.unpin_grace.get())).await? {

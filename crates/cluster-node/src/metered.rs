@@ -202,6 +202,10 @@ impl IpfsConnector for Metered {
         self.inner.block_to_hand_over(cid).await
     }
 
+    async fn make_room(&self) -> Result<(), ConnectorError> {
+        self.inner.make_room().await
+    }
+
     async fn purge(&self, blocks: Vec<Cid>) -> Result<Purged, ConnectorError> {
         self.inner.purge(blocks).await
     }

@@ -363,12 +363,11 @@ fn connector(
         clock: Arc::clone(&base.clock),
         spawn: Arc::new(TokioSpawn::current()),
         exchange: Some(Arc::clone(&base.exchange) as Arc<dyn BlockExchange>),
-        // A limited peer can abandon a pin that is only partly fetched, and garbage collection must then remove its
-        // blocks. Nobody adds content at such a peer.
-        wanted: limited(configuration).is_none().then(|| Wanted {
+        wanted: Some(Wanted {
             pinset: consensus.state(),
             rpc: base.rpc.clone(),
             gc_roots: Some(gc_roots.clone()),
+            is_limited: limited(configuration).is_some(),
         }),
         metrics: Arc::clone(&base.metrics),
     };

@@ -90,6 +90,14 @@ pub trait IpfsConnector: Component {
     /// When nothing could be collected at all. Blocks that could not be removed are rows of the answer.
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError>;
 
+    /// Collects garbage without the order of an operator, and so spares what the daemon keeps for a while after an unpin.
+    ///
+    /// # Errors
+    /// As [`repo_gc`](Self::repo_gc), which it calls by default.
+    async fn make_room(&self) -> Result<(), ConnectorError> {
+        self.repo_gc().await.map(drop)
+    }
+
     /// Asks the daemon to connect to these addresses.
     ///
     /// # Errors

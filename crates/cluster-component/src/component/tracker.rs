@@ -63,6 +63,17 @@ pub trait PinTracker: Component {
     /// failed and are retried later.
     fn pin_queue_len(&self) -> u64;
 
+    /// Whether it pins only as much as fits. By default it does not.
+    fn is_limited(&self) -> bool {
+        false
+    }
+
+    /// For such a tracker: what its daemon has without a pin of these pins, and of the versions that they replace, and must keep
+    /// because no other peer has confirmed a copy.
+    async fn unconfirmed_roots(&self, _pins: Vec<Pin>) -> Vec<Cid> {
+        Vec::new()
+    }
+
     /// Whether it marks each copy that stops being whole, also if that happens while the peer is stopped. By default it does
     /// not, and a garbage collection assumes that the daemon has had each pin of its peer.
     fn marks_ended_copies(&self) -> bool {

@@ -90,6 +90,12 @@ pub fn is_settled(placement: &Placement, copies: &[PeerCopy], me: PeerId) -> boo
         && copies::count(allocated, Counting::Staying) >= copies::needed(placement.minimum)
 }
 
+/// Whether no proof can be had. Peers of the reference tell a follower nothing, and it must keep to its space.
+#[must_use]
+pub fn do_all_refuse(copies: &[PeerCopy]) -> bool {
+    !copies.is_empty() && copies.iter().all(|copy| copy.state == CopyState::Refuses)
+}
+
 /// How a peer gives up a pin that is allocated to others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
@@ -104,8 +110,7 @@ pub enum Release {
 /// # Errors
 /// When the copy is still needed.
 pub fn release(pin: &Pin, copies: &[PeerCopy]) -> Result<Release, StillNeeded> {
-    // Peers of the reference tell a follower nothing, and it must keep to its space.
-    if pin.is_everywhere() && !copies.is_empty() && copies.iter().all(|copy| copy.state == CopyState::Refuses) {
+    if pin.is_everywhere() && do_all_refuse(copies) {
         return Ok(Release::Unpin);
     }
     let shared = Vec::from_iter(copies.iter().filter(|copy| copy.is_shared).cloned());

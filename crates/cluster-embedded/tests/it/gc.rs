@@ -130,7 +130,7 @@ async fn content_allocated_to_this_peer_is_not_collected_before_it_is_pinned() {
         async move {
             pin.allocations = allocations;
             let one = Pinset(move |after: Option<&Cid>| Ok(after.is_none().then(|| pin.clone()).into_iter().collect()));
-            let wanted = Wanted { pinset: Arc::new(one), rpc: Rpc::new(me), gc_roots: None };
+            let wanted = Wanted { pinset: Arc::new(one), rpc: Rpc::new(me), gc_roots: None, is_limited: false };
             let made = node_with(EmbeddedConfig::default(), None, Some(wanted));
             put(&made.node, &blocks).await;
             made.node.repo_gc().await.expect("collected").len()
@@ -220,7 +220,7 @@ async fn a_collection_succeeds_after_an_incomplete_pin_is_repaired() {
 #[tokio::test]
 async fn the_blocks_below_an_unreadable_root_stay_during_its_grace() {
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None };
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None, is_limited: false };
     let Made { node, folder, .. } = node_with(EmbeddedConfig::default(), None, Some(wanted));
     let (root, blocks) = file(&bytes(24, 20_000));
     put(&node, &blocks).await;
@@ -244,7 +244,8 @@ async fn a_failing_collection_is_retried_with_backoff() {
         tell.send(()).expect("counted");
         Err(StateError::Damaged { cid: String::new(), reason: "it was cut".into() })
     });
-    let wanted = Wanted { pinset: Arc::new(broken), rpc: Rpc::new(PeerId::random()), gc_roots: None };
+    let wanted =
+        Wanted { pinset: Arc::new(broken), rpc: Rpc::new(PeerId::random()), gc_roots: None, is_limited: false };
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let Made { node, clock, folder: _folder, .. } = node_with(config, None, Some(wanted));
     put(&node, &file(&bytes(23, 900_000)).1).await;
@@ -351,7 +352,7 @@ async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allo
     let (store, spawn) = (Arc::new(cluster_datastore::MemoryStore::new()), Arc::new(TokioSpawn));
     let parts = cluster_embedded::Parts::alone(folder.clone(), store, Arc::clone(&clock) as _, spawn);
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let wanted = Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None });
+    let wanted = Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None, is_limited: false });
     let node = cluster_embedded::Embedded::open(config, cluster_embedded::Parts { wanted, ..parts });
     let (node, tasks) = (Arc::new(node.expect("opened")), TaskScope::new(Arc::new(TokioSpawn)));
     Component::start(Arc::clone(&node), &tasks).await.expect("started");
@@ -371,7 +372,7 @@ async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_u
     let made = node_with(
         EmbeddedConfig::default(),
         None,
-        Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None }),
+        Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None, is_limited: false }),
     );
     let (root, blocks) = file(&bytes(31, 10_000));
     put(&made.node, &blocks).await;
@@ -446,7 +447,7 @@ async fn a_replaced_version_stays_until_the_new_one_is_pinned() {
     let made = node_with(
         EmbeddedConfig::default(),
         None,
-        Some(Wanted { pinset: Arc::new(one), rpc: Rpc::new(PeerId::random()), gc_roots: None }),
+        Some(Wanted { pinset: Arc::new(one), rpc: Rpc::new(PeerId::random()), gc_roots: None, is_limited: false }),
     );
     put(&made.node, &before).await;
     assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
@@ -481,7 +482,7 @@ async fn a_grace_stays_until_the_peer_has_the_latest_settings() {
     let port = GcRootsPort::default();
     port.bind(&(Arc::clone(&peer) as _));
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port) };
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port), is_limited: false };
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let Made { node, clock, folder: _folder, .. } = node_with(config, None, Some(wanted));
     let (root, blocks) = file(&bytes(23, 900_000));
@@ -523,7 +524,7 @@ async fn a_collection_keeps_what_is_unpinned_while_its_roots_are_listed() {
     let port = GcRootsPort::default();
     port.bind(&(Arc::clone(&peer) as _));
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port) };
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port), is_limited: false };
     let made = node_with(EmbeddedConfig { gc_watermark: 0, ..EmbeddedConfig::default() }, None, Some(wanted));
     let (root, blocks) = file(&bytes(24, 1_000));
     put(&made.node, &blocks).await;
@@ -543,7 +544,7 @@ async fn content_that_a_running_collection_takes_does_not_outlive_it() {
     let port = GcRootsPort::default();
     port.bind(&(Arc::clone(&peer) as _));
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port) };
+    let wanted = Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: Some(port), is_limited: false };
     let made = node_with(EmbeddedConfig { gc_watermark: 0, ..EmbeddedConfig::default() }, None, Some(wanted));
     let (root, blocks) = file(&bytes(25, 1_000));
     let pin = recursive(root);

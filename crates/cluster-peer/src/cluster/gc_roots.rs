@@ -39,6 +39,9 @@ impl MainCluster {
     pub(super) fn gc_roots(self: Arc<Self>, given_up: BTreeSet<Cid>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_for_only_pinset().await?;
+            if self.parts.tracker.is_limited() {
+                return Ok(self.roots_of_limited());
+            }
             if self.can_have_unknown_uploads().await? {
                 return Err(ClusterError::NotReady(UNKNOWN_UPLOADS));
             }
@@ -75,9 +78,19 @@ impl MainCluster {
             // Uploads come first: by the time that one has lost its row, its pin is here.
             let lists =
                 uploads.chain(lacking).chain(former).chain(unconfirmed).chain(stream::once(removed).try_flatten());
-            Ok::<_, ClusterError>(lists.chain(stream::once(end)))
+            Ok::<_, ClusterError>(lists.chain(stream::once(end)).boxed())
         };
         stream::once(lists).try_flatten().boxed()
+    }
+
+    /// Such a follower must collect to keep to its space, and the members need not answer its other questions.
+    fn roots_of_limited(&self) -> PageStream<Cid, ClusterError> {
+        let tracker = Arc::clone(&self.parts.tracker);
+        let unconfirmed = move |pins| {
+            let tracker = Arc::clone(&tracker);
+            async move { Ok(tracker.unconfirmed_roots(pins).await) }
+        };
+        Arc::clone(&self.state).list().err_into().and_then(unconfirmed).boxed()
     }
 
     /// Waits until the copies that have counted `since` a time of the steady clock are on their disks. A power failure must not take them after a

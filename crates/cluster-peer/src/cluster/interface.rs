@@ -477,6 +477,10 @@ impl GcRoots for MainCluster {
     }
 
     async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError> {
+        // It makes no pins, and the members need not compare their pinsets with it.
+        if self.parts.tracker.is_limited() {
+            return Ok(!self.lacks_pinset() && !self.state.is_empty()?);
+        }
         let is_back = self.has_lost_updates_again()?
             && self.is_pinset_back(time).await?
             && self.has_changes_of_all().await?

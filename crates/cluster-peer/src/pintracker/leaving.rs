@@ -168,7 +168,7 @@ impl TrackerShell {
     }
 
     /// Only a follower with limited space gives up a pin for every peer. It asks the members.
-    async fn ask_all(&self, pins: &[Pin]) -> Tally {
+    pub(super) async fn ask_all(&self, pins: &[Pin]) -> Tally {
         let mut pins = Cow::from(pins);
         if pins.iter().any(Pin::is_everywhere) {
             let consensus = &self.parts.consensus;

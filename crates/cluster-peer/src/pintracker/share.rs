@@ -5,8 +5,9 @@ use super::shell::TrackerShell;
 use cluster_component::component::{IpfsConnector, StateRead};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::sleep;
+use cluster_core::pinset::leaving::{do_all_refuse, may_leave};
 use cluster_core::pinset::share::{Ranks, Reach, Room, Share};
-use cluster_types::{IpfsPinStatus, PeerId, Pin};
+use cluster_types::{Cid, IpfsPinStatus, PeerId, Pin, PinType};
 use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -90,6 +91,25 @@ impl OwnShare {
 }
 
 impl TrackerShell {
+    /// See [`PinTracker::unconfirmed_roots`](cluster_component::component::PinTracker::unconfirmed_roots).
+    pub(super) async fn unconfirmed_roots(&self, pins: Vec<Pin>) -> Vec<Cid> {
+        let connector = &self.parts.connector;
+        let (mut asked, mut stored) = (Vec::new(), Vec::new());
+        for pin in pins.into_iter().filter(|pin| pin.kind != PinType::Meta) {
+            let mut roots = Vec::new();
+            for root in pin.options.pin_update.into_iter().chain([pin.cid]) {
+                roots.extend((connector.has_block(&root).await != Ok(false)).then_some(root));
+            }
+            if !roots.is_empty() && !connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth)) {
+                asked.push(pin);
+                stored.push(roots);
+            }
+        }
+        let tally = self.ask_all(&asked).await;
+        let is_needed = |pin: &Pin| may_leave(pin, tally.of(&pin.cid)).is_err() && !do_all_refuse(tally.of(&pin.cid));
+        asked.iter().zip(stored).filter(|(pin, _)| is_needed(pin)).flat_map(|(_, roots)| roots).collect()
+    }
+
     /// Takes more pins while there is space, and gives some up when there is too little.
     pub(super) async fn adapt_share(self: Arc<Self>) {
         let Some(own) = &self.share else { return };
@@ -100,7 +120,7 @@ impl TrackerShell {
             looks = if at_rest { 0 } else { (looks + 1) % PATIENCE };
             if own.garbage.swap(false, Ordering::Relaxed) || let_go && looks == 0 {
                 let_go = false;
-                if let Err(error) = self.parts.connector.repo_gc().await {
+                if let Err(error) = self.parts.connector.make_room().await {
                     tracing::warn!(%error, "garbage collection failed: unpinned content still uses space");
                 }
                 self.compare_with_pinset().await;

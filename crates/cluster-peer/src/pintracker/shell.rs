@@ -690,6 +690,14 @@ impl PinTracker for TrackerComponent {
         self.0.count_surplus()
     }
 
+    fn is_limited(&self) -> bool {
+        self.0.share.is_some()
+    }
+
+    async fn unconfirmed_roots(&self, pins: Vec<Pin>) -> Vec<Cid> {
+        self.0.unconfirmed_roots(pins).await
+    }
+
     fn marks_ended_copies(&self) -> bool {
         self.0.memory == Memory::Kept
     }

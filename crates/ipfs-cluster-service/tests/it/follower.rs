@@ -9,7 +9,7 @@ use crate::place::{Place, read};
 use crate::raft_cluster::{has_all, start_all, three};
 use cluster_testkit::OutputInTime as _;
 use cluster_testkit::kubo::FakeKubo;
-use cluster_types::PinOptions;
+use cluster_types::{Cid, PeerId, PinOptions};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -51,7 +51,10 @@ impl Follower {
         let mut command = follow();
         command.arg("--config").arg(folder).args(["tc", "run", "--init", url]).args(args).env("HOME", folder);
         command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", kubo.multiaddr());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(std::fs::File::create(folder.join("log")).expect("created"));
         Self { child: command.spawn().expect("it starts"), socket: folder.join("tc/api-socket") }
     }
 
@@ -140,6 +143,76 @@ fn listed(folder: &Path) -> BTreeMap<(String, String), usize> {
         *found.entry((words.next().unwrap_or_default(), words.skip(1).collect())).or_default() += 1;
     }
     found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn proc_a_follower_collects_neither_a_replaced_version_nor_a_removed_pin_to_make_room() {
+    let place = Place::new(&["--embedded"], "127.0.0.1");
+    place.configure(&[], |_| ());
+    let mut template = read(place.path().join("service.json"));
+    template["cluster"]["peer_addresses"] = json!([place.address]);
+    template.as_object_mut().expect("an object").remove("api");
+    let peer = Peer::start(place.path());
+    let (home, kubo) = (tempfile::tempdir().expect("a folder"), FakeKubo::start());
+    let follower = Follower::start(home.path(), &serve(template.to_string()), &kubo, &["--space", "1MB"]);
+    let id: PeerId = until("it answers", || match follower.ctl(&["id"]) {
+        (said, true) => said.split(' ').next().and_then(|id| id.parse().ok()).ok_or(said),
+        (said, false) => Err(said),
+    });
+    let at_follower = PinOptions {
+        replication_factor_min: 1,
+        replication_factor_max: 1,
+        user_allocations: Some(vec![id]),
+        ..named("old")
+    };
+    let client = peer.client();
+    let add_file = async |seed: u64, size: usize| {
+        let path = home.path().join("file");
+        std::fs::write(&path, crate::tree::bytes(seed, size)).expect("written");
+        add(&client, &path).await
+    };
+    let is_pinned = |cid: &Cid| match follower.ctl(&["status", &cid.to_string()]) {
+        (said, true) if said.contains("PINNED") && !said.contains("UNPINNED") => Ok(()),
+        (said, _) => Err(said),
+    };
+    let [replaced, removed] = [add_file(1, 10_000).await, add_file(2, 10_000).await];
+    until("it can get pins", || match peer.ctl(&["health", "metrics", "freespace"]).stdout {
+        said if said.contains(&id.to_string()) => Ok(()),
+        said => Err(said),
+    });
+    for cid in [replaced, removed] {
+        client.pin(&cid, &at_follower).await.expect("pinned");
+        until("the follower has it", || is_pinned(&cid));
+    }
+    let mut collected = 0;
+    until("only the follower has them", || {
+        let said = peer.ctl(&["ipfs", "gc", "--local"]).stdout;
+        collected += said.matches("- baf").count();
+        if collected == 2 { Ok(()) } else { Err(said) }
+    });
+    let absent = cid(1);
+    client.pin(&absent, &PinOptions { pin_update: Some(replaced), ..at_follower.clone() }).await.expect("pinned");
+    for cid in [replaced, removed] {
+        client.unpin(&cid).await.expect("unpinned");
+        until("the follower has unpinned it", || is_pinned(&cid).err().map(drop).ok_or(String::new()));
+    }
+
+    add_file(3, 2_000_000).await;
+    until("it has given up what does not fit", || {
+        match std::fs::read_to_string(home.path().join("log")).expect("read") {
+            log if log.contains("garbage collection finished") => Ok(()),
+            log => Err(log),
+        }
+    });
+
+    for (seed, cid) in [(1, replaced), (2, removed)] {
+        client.pin(&cid, &at_follower).await.expect("pinned");
+        until("the follower still has it", || is_pinned(&cid));
+        let path = home.path().join(cid.to_string());
+        let (said, is_read) = follower.ctl(&["get", "-o", path.to_str().expect("text"), &cid.to_string()]);
+        assert!(is_read, "{seed}: {said}");
+        assert_eq!(std::fs::read(path).expect("read"), crate::tree::bytes(seed, 10_000));
+    }
 }
 
 /// A follower of the reference pins everything, or fills its disk with incomplete pins.

@@ -335,6 +335,7 @@ impl Peer {
             let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
             let alone = cluster_embedded::Parts::alone(node.folder(), store, Arc::clone(&clock), spawn);
             let wanted = Some(Wanted {
+                is_limited: self.setup.is_limited,
                 pinset: consensus.state(),
                 rpc: rpc.clone(),
                 gc_roots: (!self.setup.heedless).then(|| gc_roots.clone()),
