@@ -28,6 +28,8 @@ pub(crate) struct Catalog {
     links: (File, Cell<u64>),
     packs: RefCell<Vec<Pack>>,
     lookups: Cell<u32>,
+    /// A pack of which no block can be listed. It can have any.
+    pub(crate) unknown_pack: Option<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -61,11 +63,17 @@ pub(crate) enum Purpose {
 impl Catalog {
     pub(crate) fn empty(job: &Job) -> Result<Self> {
         let links = (tempfile::tempfile_in(&job.scratch)?, Cell::new(0));
-        Ok(Self { blocks: Table::new(&job.scratch)?.into(), links, packs: RefCell::default(), lookups: Cell::new(0) })
+        Ok(Self {
+            blocks: Table::new(&job.scratch)?.into(),
+            links,
+            packs: RefCell::default(),
+            lookups: Cell::new(0),
+            unknown_pack: None,
+        })
     }
 
     pub(crate) async fn load(job: &Job, purpose: Purpose) -> Result<Self> {
-        let catalog = Self::empty(job)?;
+        let mut catalog = Self::empty(job)?;
         let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
         let (mut unreliable, others): (Vec<_>, Vec<_>) =
             packs.into_iter().partition(|(name, _)| retired.contains_key(name));
@@ -92,6 +100,8 @@ impl Catalog {
                 let left;
                 (size, left) = job.unless_damaged(remains).await?.unwrap_or((size, size));
                 index.entries.retain(|entry| entry.range().end <= left);
+            } else if index.entries.is_empty() {
+                catalog.unknown_pack = Some(pack::path(&name));
             }
             catalog.add_listed(name, Listed { size, ..listed }, true, &index.entries)?;
         }
@@ -138,6 +148,10 @@ impl Catalog {
     /// The first place of a block.
     pub(crate) fn get(&self, cid: Cid) -> Result<Option<Placed>> {
         self.get_copy(cid, 0)
+    }
+
+    pub(crate) async fn read_any_copy(&self, job: &Job, cid: Cid) -> Result<Option<Bytes>> {
+        self.read_other_copy(job, cid, u32::MAX).await
     }
 
     /// Reads a block from any pack but this one, and reports those at which that fails.

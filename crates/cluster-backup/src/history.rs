@@ -422,8 +422,7 @@ impl<M: Memory> History<M> {
         // Another disk, or an older copy, can have taken the place of the one that was checked.
         let is_replaced = checked.is_some()
             && survey.backups.iter().any(|backup| backup.intact_manifest().is_some())
-            && (!survey.is_ours()
-                || survey.vanished.iter().any(|(id, lost)| *lost > survey.latest.sequence && !is_listed(id)));
+            && (!survey.is_ours() || survey.vanished.iter().any(|(_, lost)| *lost > survey.latest.sequence));
         if is_replaced
             || self.can_be_copy(survey) && checked.as_ref().is_none_or(|it| it.covered < survey.latest.sequence)
         {

@@ -48,7 +48,7 @@ impl Retention {
     /// back from the latest backup, without the dates that are ahead of a later one.
     ///
     /// A period keeps each backup after which the dates leave it or step back. So its true last one stays next to any with a wrong
-    /// date, and the backup that shows this stays as long: it ends a later period.
+    /// date, and the backup that shows this stays as long.
     fn among<'a>(&self, ids: &[&'a str]) -> BTreeSet<&'a str> {
         // An ID begins with YYYYMMDD. The day 0 was a Thursday.
         let week =
@@ -77,8 +77,11 @@ impl Retention {
                 );
             }
             for (next, id) in ids.iter().zip(ids.iter().skip(1)) {
-                let is_last = period(next) != period(id) || time_of(next) < time_of(id);
-                kept.extend((is_last && periods.contains(&period(id))).then_some(*id));
+                if periods.contains(&period(id)) && period(next) != period(id) {
+                    kept.insert(*id);
+                } else if periods.contains(&period(id)) && time_of(next) < time_of(id) {
+                    kept.extend([*id, *next]);
+                }
             }
         }
         kept
@@ -252,6 +255,21 @@ mod tests {
         let kept = Retention { last: 1, daily: 3, ..Retention::default() }.kept(&all);
 
         assert!(ids[4..].iter().all(|id| kept.contains(id.as_str())), "{kept:?}");
+    }
+
+    #[test]
+    fn a_step_back_within_a_period_is_found_again_after_a_prune() {
+        let retention = Retention { last: 1, monthly: 12, ..Retention::default() };
+        let ids = ids([48, 43, 50, 88]);
+        let mut left = Vec::new();
+
+        for id in &ids {
+            left.push(complete(id));
+            let kept = retention.kept(&left);
+            left.retain(|it| kept.contains(it.id));
+        }
+
+        assert_eq!(left[0].id, ids[0]);
     }
 
     #[test]

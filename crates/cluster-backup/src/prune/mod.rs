@@ -222,9 +222,9 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                     let problem = format!("lacks content of {}, so nothing was pruned: {loss}", pin.cid);
                     return Err(Error::damaged(format!("the backup {}", backup.id), problem));
                 }
-                if walk.lack().is_some() && job.has_met_unreadable() {
+                if let Some(unknown) = catalog.unknown_pack.as_ref().filter(|_| walk.lack().is_some()) {
                     return Err(Error::Invalid(format!(
-                        "nothing was pruned, because a CAR file that cannot be read can have what {} lacks (make it readable, or \
+                        "nothing was pruned, because {unknown} cannot be read, and can have what {} lacks (make it readable, or \
                          accept its loss by deleting it and its file in `index`)",
                         pin.cid
                     )));

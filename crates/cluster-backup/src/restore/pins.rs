@@ -64,16 +64,15 @@ impl Restorer<'_> {
     pub(super) async fn restore(&self, saved: Requests, content: Content) -> Result<()> {
         let Some(pin) = saved.pin() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
-            // Nothing says what its shards are. As in an import, an ordinary pin keeps the request.
-            Some(list) if content != Content::Whole && self.catalog.get(list)?.is_none() => {
-                self.restore_requests(Requests::shared(sharded::as_whole(&pin)), content).await
-            }
-            Some(list) => {
-                self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
-                    Some(lost) if matches!(outcome, Outcome::Restored | Outcome::Unchecked) => Err(failure(lost)),
-                    _ => Ok(outcome),
-                })
-            }
+            Some(list) => match self.restore_unsharded(&pin, list, content).await.transpose() {
+                Some(outcome) => outcome,
+                None => {
+                    self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
+                        Some(lost) if matches!(outcome, Outcome::Restored | Outcome::Unchecked) => Err(failure(lost)),
+                        _ => Ok(outcome),
+                    })
+                }
+            },
             None if content == Content::Awaited => self.restore_awaited(&pin, saved).await,
             None => self.restore_requests(saved, content).await,
         };
@@ -134,6 +133,41 @@ impl Restorer<'_> {
         }
         self.job.note(format!("the content of {} had never arrived: {lack}", pin.cid)).await;
         Ok(Outcome::Restored)
+    }
+
+    /// Without the list or the node of a shard, no shard keeps the blocks below it. As in an import, an ordinary pin of the root does
+    /// then. `None`: shards keep more, or the cluster has them.
+    async fn restore_unsharded(&self, saved: &Pin, list: Cid, content: Content) -> Result<Option<Outcome>> {
+        let whole = Requests::shared(sharded::as_whole(saved));
+        let shards = self.catalog.get(list)?.and_then(|placed| placed.entry.linked());
+        let existing = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
+        if existing.pin().is_some_and(|pin| pin.kind == PinType::Meta) {
+            return Ok(None);
+        }
+        let Some(shards) = shards else { return self.restore_requests(whole, content).await.map(Some) };
+        if self.has_all([list].into_iter().chain(shards)).await? || !self.has_all([saved.cid]).await? {
+            return Ok(None);
+        }
+        match self.restore_requests(whole, content).await {
+            // It can be too large for one peer.
+            Err(Error::Cluster(_)) => Ok(None),
+            outcome => {
+                self.job.note(format!("{} is pinned as a whole, because a shard of it is damaged", saved.cid)).await;
+                outcome.map(Some)
+            }
+        }
+    }
+
+    /// Whether the backups have a good copy of each of these blocks. A dry run reads none.
+    async fn has_all(&self, blocks: impl IntoIterator<Item = Cid>) -> Result<bool> {
+        for cid in blocks {
+            if self.catalog.get(cid)?.is_none()
+                || !self.is_dry_run && self.catalog.read_any_copy(self.job, cid).await?.is_none()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// As in an upload, the parts are held until the root is pinned.

@@ -90,6 +90,9 @@ async fn a_backup_that_has_lost_its_manifest_is_damaged_until_its_loss_is_accept
     world.create(1).await.unwrap();
     assert!(matches!(&world.problems().await[..], [only] if only.contains("have vanished")));
     world.take_over().await.unwrap();
+    // A copy that was taken while that backup ran looks the same.
+    assert!(matches!(&world.problems().await[..], [only] if only.contains("not read there yet")));
+    world.verify().await;
     assert_eq!(world.problems().await, [""; 0]);
 }
 

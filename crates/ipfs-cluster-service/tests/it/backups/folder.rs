@@ -387,6 +387,31 @@ fn proc_a_version_that_is_restored_by_its_cid_is_an_ordinary_pin_in_a_new_cluste
     assert_eq!(["restore", &format!("restore {cid}")].map(is_version), [true, false]);
 }
 
+#[test]
+fn proc_sharded_content_whose_shard_is_damaged_in_the_backup_is_restored_as_a_whole() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = old.add(1, 600_000, "--name=file --shard --shard-size=300000");
+    old.totals("create");
+    let shards = old.ctl(0, "pin ls --filter shard-pin");
+    let shard: cluster_types::Cid = shards.split(' ').next().and_then(|cid| cid.parse().ok()).expect(&shards);
+    for pack in fs::read_dir(folder.path().join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
+        let (mut bytes, cid) = (fs::read(&pack).expect("read"), shard.to_bytes());
+        // The header and the list name it too, and have a zero before it.
+        let is_its_section = |at: &usize| bytes[*at..].starts_with(&cid) && bytes[at - 1] != 0;
+        if let Some(at) = (1..bytes.len()).find(is_its_section) {
+            bytes[at + cid.len() + 10] ^= 1;
+            fs::write(pack, bytes).expect("written");
+        }
+    }
+
+    let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    assert!(new.ctl(3, "--enc json backup restore").contains("is pinned as a whole"));
+
+    new.ctl(0, "ipfs gc");
+    new.compare(&files);
+}
+
 fn damage_packs(location: &Path) {
     for pack in fs::read_dir(location.join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
         let mut bytes = fs::read(&pack).expect("read");
