@@ -84,13 +84,14 @@ impl MainCluster {
     }
 
     /// Such a follower must collect to keep to its space, and the members need not answer its other questions.
-    fn roots_of_limited(&self) -> PageStream<Cid, ClusterError> {
+    fn roots_of_limited(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let tracker = Arc::clone(&self.parts.tracker);
         let unconfirmed = move |pins| {
             let tracker = Arc::clone(&tracker);
             async move { Ok(tracker.unconfirmed_roots(pins).await) }
         };
-        Arc::clone(&self.state).list().err_into().and_then(unconfirmed).boxed()
+        let pins = Arc::clone(&self.state).list().err_into();
+        pins.and_then(unconfirmed).chain(stream::once(self.needed_without_pin(false, None)).try_flatten()).boxed()
     }
 
     /// Waits until the copies that have counted `since` a time of the steady clock are on their disks. A power failure must not take them after a

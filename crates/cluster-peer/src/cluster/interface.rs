@@ -464,8 +464,10 @@ impl GcRoots for MainCluster {
     }
 
     async fn update_settings(&self) -> bool {
-        self.config.follower_mode
-            || !self.lacks_pinset() && self.has_acknowledged_changes().await && self.load_settings().is_ok()
+        if self.config.follower_mode {
+            return self.has_changes_of_a_member().await;
+        }
+        !self.lacks_pinset() && self.has_acknowledged_changes().await && self.load_settings().is_ok()
     }
 
     async fn update_removals(&self) -> bool {

@@ -4,7 +4,7 @@
 use super::{MainCluster, Parts};
 use crate::{first_pinset, former};
 use cluster_component::backoff::Backoff;
-use cluster_component::component::Leadership;
+use cluster_component::component::{CatchUp, Leadership};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, Target};
@@ -383,6 +383,23 @@ impl MainCluster {
     pub(super) async fn running_members(&self) -> Vec<PeerId> {
         let ask = async |peer| self.is_running(peer).await.then_some(peer);
         join_all(self.known_members().into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// For a follower, which cannot wait for all members. One that is cut off misses a pin that returns from the trash.
+    pub(super) async fn has_changes_of_a_member(&self) -> bool {
+        let consensus = &self.parts.consensus;
+        for member in self.running_members().await.into_iter().filter(|peer| self.roster.is_voter(peer)) {
+            let has_changes = match in_time(&*self.parts.clock, ANSWER_MAX, consensus.catch_up_with(member)).await {
+                Some(Ok(CatchUp::Done)) => true,
+                // The reference only announces them.
+                Some(Ok(CatchUp::Unsupported)) => consensus.has_heard_from(&member),
+                _ => false,
+            };
+            if has_changes && !self.lacks_pinset() {
+                return true;
+            }
+        }
+        false
     }
 
     async fn is_running(&self, peer: PeerId) -> bool {

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, cid, copies};
 use super::peer::{Setup, setup};
-use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use cluster_component::component::{GcRoots, Members as _, Pins as _, Reports as _};
 use cluster_types::health::Condition;
 use cluster_types::{Pin, PinOptions, TrackerStatus};
 
@@ -69,4 +69,17 @@ fn a_follower_that_leaves_a_pin_to_others_holds_up_no_removal() {
     cluster.run(120);
 
     assert!(cluster.is_removed(2));
+}
+
+#[test]
+fn a_follower_that_is_cut_off_ends_no_grace() {
+    let mut cluster = with_members(1);
+    cluster.pin(1, 1);
+    cluster.run(10);
+    let can_end = |cluster: &Cluster| cluster.ask(0, |c| async move { GcRoots::update_settings(&*c).await });
+    assert!(can_end(&cluster));
+
+    cluster.crash(1);
+
+    assert!(!can_end(&cluster));
 }
