@@ -126,7 +126,9 @@ impl MainCluster {
                 listed(&running)
             ),
         };
-        let text = format!("this peer began without pins, and no member that has the pinset has sent it: {advice}");
+        let text = format!(
+            "this peer began without pins or from an import, and no member that has the pinset has sent it: {advice}"
+        );
         Some(Problem::new(ProblemKind::PinsetBehind, text))
     }
 

@@ -125,43 +125,53 @@ impl MainCluster {
         tasks.spawn_worker("cluster-settings", &self.parts.clock, retries, Box::new(Loading(Arc::clone(self))));
     }
 
-    /// The first change of a group takes its other keys from this peer. That must not replace what only another member has
-    /// configured, such as the schedule and the retention of its backups.
+    /// A change takes the other keys of a group from this peer. That must not replace a change that it has missed, or what only another
+    /// member has configured, such as the schedule and the retention of its backups.
     async fn check_replaces_no_group(&self, change: &SettingsChange) -> Result<(), ClusterError> {
         self.load_settings()?;
         let given = change.iter().filter(|(_, value)| !value.is_null());
         let named = BTreeSet::from_iter(given.filter_map(|(typed, _)| self.parts.settings.find(typed).ok()));
         let own = self.parts.settings.list();
-        let is_unconfigured = |group: &String| own.iter().any(|it| it.key == *group && it.origin == Origin::Default);
-        let groups = own.iter().filter(|it| named.contains(&it.key)).map(|it| &it.group);
-        let groups = BTreeSet::from_iter(groups.filter(|group| is_unconfigured(group)));
+        let groups = BTreeSet::from_iter(own.iter().filter(|it| named.contains(&it.key)).map(|it| &it.group));
         let is_implied = |setting: &&Setting| groups.contains(&setting.group) && !named.contains(&setting.key);
-        let implied = Vec::from_iter(own.iter().filter(is_implied).map(|it| it.key.as_str()));
-        if implied.is_empty() {
+        let implied_from = |origin: Origin| {
+            let is_from = |it: &&Setting| own.iter().any(|first| first.key == it.group && first.origin == origin);
+            Vec::from_iter(own.iter().filter(is_implied).filter(is_from).map(|it| it.key.as_str())).join(", ")
+        };
+        if !own.iter().any(|it| is_implied(&it)) {
             return Ok(());
         }
+        if let keys = implied_from(Origin::Cluster)
+            && !keys.is_empty()
+            && let Err(error) = self.await_missed_changes().await
+        {
+            let text = format!(
+                "this would replace a change of {keys} that this peer can have missed, unless you set these keys too"
+            );
+            return Err(ClusterError::Invalid(format!("{text}: {error}")));
+        }
         let answers = self.settings_of_others().await?;
-        if let Some((member, _)) = answers.iter().find(|(_, answer)| matches!(answer, Err(Unanswered::Silent))) {
+        if let keys = implied_from(Origin::Default)
+            && !keys.is_empty()
+            && let Some((member, _)) = answers.iter().find(|(_, answer)| matches!(answer, Err(Unanswered::Silent)))
+        {
             return Err(ClusterError::Invalid(format!(
-                "the member {} does not answer, and can have its own values of {}, which this would replace: start it, or set these \
-                 keys too",
+                "the member {} does not answer, and can have its own values of {keys}, which this would replace: start it, or set \
+                 these keys too",
                 self.roster.name_of(member),
-                implied.join(", ")
             )));
         }
         let all = self.report_settings(answers).settings;
-        for first in all.iter().filter(|it| groups.contains(&it.key)) {
-            for member in &first.differs {
-                let differs =
-                    |it: &&Setting| it.group == first.key && it.differs.iter().any(|at| at.peer == member.peer);
-                let keys = Vec::from_iter(all.iter().filter(is_implied).filter(differs).map(|it| it.key.as_str()));
-                if !keys.is_empty() {
+        for first in all.iter().filter(|it| groups.contains(&it.key) && it.origin != Origin::Cluster) {
+            for setting in all.iter().filter(is_implied).filter(|it| it.group == first.key) {
+                // Of members that have configured the group in different ways, the operator has chosen this one.
+                let is_chosen =
+                    |peer| first.origin != Origin::Default && first.differs.iter().any(|at| at.peer == peer);
+                if let Some(member) = setting.differs.iter().find(|member| !is_chosen(member.peer)) {
                     return Err(ClusterError::Invalid(format!(
-                        "this would replace {} of the member {}, which has its own {}: send the command to that member, or set \
-                         these keys too",
-                        keys.join(", "),
-                        member.peername,
-                        first.key
+                        "this would replace {} of the member {}, which has its own value: set that key too (`ipfs-cluster-ctl \
+                         config ls` shows all that differ)",
+                        setting.key, member.peername
                     )));
                 }
             }

@@ -127,6 +127,31 @@ fn a_peer_with_the_defaults_sets_only_a_whole_group_while_a_member_is_down() {
 }
 
 #[test]
+fn a_peer_that_has_configured_a_group_like_a_member_does_not_replace_the_key_in_which_they_differ() {
+    let cluster = Cluster::from_seed(1, vec![setup(1, 2), setup(1, 3)]);
+    cluster.run(30);
+
+    let error = change(&cluster, 0, json!({"replication_factor_min": 2})).expect_err("refused").to_string();
+
+    assert!(error.contains("would replace cluster.replication_factor_max"), "{error}");
+    change(&cluster, 0, json!({"replication_factor_max": 4})).expect("changed");
+}
+
+#[test]
+fn a_peer_that_is_cut_off_changes_only_a_whole_group() {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    cluster.run(30);
+    change(&cluster, 0, json!({"replication_factor_min": 1, "replication_factor_max": 2})).expect("changed");
+    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(1), cluster.id(2)]]);
+    change(&cluster, 1, json!({"replication_factor_min": 2})).expect("changed");
+
+    let error = change(&cluster, 0, json!({"replication_factor_max": 3})).expect_err("refused").to_string();
+
+    assert!(error.contains("a change of cluster.replication_factor_min"), "{error}");
+    change(&cluster, 0, json!({"replication_factor_min": 1, "replication_factor_max": 3})).expect("changed");
+}
+
+#[test]
 fn a_change_with_one_invalid_part_changes_nothing() {
     let cluster = Cluster::of(1, &setup(-1, -1));
     for (mut asked, error) in [
