@@ -69,7 +69,7 @@ pub(crate) async fn list_with_missing(bucket: &Bucket) -> Result<(BTreeMap<Strin
     Ok((packs, missing))
 }
 
-/// Hashes the blocks of a pack. Returns those before the first damage, and what that damage is.
+/// Hashes the blocks of a pack. Returns those that are whole, and what the first damage is.
 pub(crate) fn scan(bytes: &[u8]) -> (Vec<Entry>, Option<String>) {
     let mut reader = Reader::default();
     let mut entries = Vec::new();
@@ -86,5 +86,12 @@ pub(crate) fn scan(bytes: &[u8]) -> (Vec<Entry>, Option<String>) {
         }
     });
     let damage = read.and_then(|()| reader.finish()).err().map(|error| error.to_string());
-    (entries, damage.or_else(|| rest.is_none_or(|rest| !rest.is_empty()).then(|| "its layout has changed".into())))
+    let damage = damage.or_else(|| rest.is_none_or(|rest| !rest.is_empty()).then(|| "its layout has changed".into()));
+    if damage.is_some() {
+        let from = entries.last().map_or(0, |last| last.range().end as usize);
+        let rest = Bytes::copy_from_slice(&bytes[from..]);
+        let found = dag::car::salvage(&rest).into_iter();
+        entries.extend(found.map(|(cid, data)| Entry::new(Cid(cid), &rest.slice(data.clone()), from + data.start)));
+    }
+    (entries, damage)
 }

@@ -236,6 +236,16 @@ pub fn is_common(cid: &Cid) -> bool {
     BLOCKS.iter().any(|block| verify(cid, block))
 }
 
+/// Whether a CID has the whole digest of a known function. One that contains its data has none.
+pub(crate) fn can_verify(cid: &Cid) -> bool {
+    let size = match cid.hash().code() {
+        0x00 => None,
+        DOUBLE_SHA2_256 => Some(32),
+        code => Code::try_from(code).ok().map(|code| code.digest(&[]).size()),
+    };
+    size == Some(cid.hash().size())
+}
+
 /// Whether these bytes match the CID. Returns `false` if the hash function is not known.
 #[must_use]
 pub fn verify(cid: &Cid, data: &[u8]) -> bool {

@@ -112,20 +112,18 @@ impl Model {
         self.lost.extend(&before - &self.good_blocks().await);
     }
 
-    /// Those whose bytes are in a pack that has an index. Other packs are found only up to their first damage.
+    /// Those whose bytes are in a pack. Without its index, their CIDs and lengths must be there too.
     async fn good_blocks(&self) -> BTreeSet<Cid> {
         let indexes = self.world.names("index").await;
         let mut good = BTreeSet::new();
         for name in self.world.names("packs").await {
             let bytes = self.world.bucket(0).read(&name).await.unwrap().unwrap().bytes;
             let has_index = indexes.contains(&name.replace("packs/", "index/").replace(".car", ".idx"));
-            if !has_index {
-                good.extend(crate::pack::scan(&bytes).0.iter().map(|entry| entry.cid));
-                continue;
-            }
             let blocks = self.world.blocks.borrow();
             let is_here = |data: &[u8]| bytes.windows(data.len()).any(|window| window == data);
-            good.extend(blocks.iter().filter(|(_, data)| is_here(data)).map(|(cid, _)| *cid));
+            let is_good =
+                |cid: &Cid, data| if has_index { is_here(data) } else { is_here(&dag::car::section(cid, data)) };
+            good.extend(blocks.iter().filter(|(cid, data)| is_good(cid, data)).map(|(cid, _)| *cid));
         }
         good
     }

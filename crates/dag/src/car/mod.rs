@@ -2,6 +2,9 @@
 //! This module writes them, and [`read`] reads them.
 
 pub mod read;
+mod salvage;
+
+pub use salvage::salvage;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cid::Cid;
