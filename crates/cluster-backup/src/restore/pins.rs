@@ -64,7 +64,7 @@ impl Restorer<'_> {
     pub(super) async fn restore(&self, saved: Requests, content: Content) -> Result<()> {
         let Some(pin) = saved.pin() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
-            Some(list) => match self.restore_unsharded(&pin, list, content).await.transpose() {
+            Some(list) => match self.restore_unsharded(&saved, &pin, list, content).await.transpose() {
                 Some(outcome) => outcome,
                 None => {
                     self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
@@ -137,23 +137,39 @@ impl Restorer<'_> {
 
     /// Without the list or the node of a shard, no shard keeps the blocks below it. As in an import, an ordinary pin of the root does
     /// then. `None`: shards keep more, or the cluster has them.
-    async fn restore_unsharded(&self, saved: &Pin, list: Cid, content: Content) -> Result<Option<Outcome>> {
-        let whole = Requests::shared(sharded::as_whole(saved));
-        let shards = self.catalog.get(list)?.and_then(|placed| placed.entry.linked());
-        let existing = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
+    async fn restore_unsharded(
+        &self,
+        saved: &Requests,
+        root: &Pin,
+        list: Cid,
+        content: Content,
+    ) -> Result<Option<Outcome>> {
+        let existing = self.rpc.call::<Cluster::Requests>(Target::Local, root.cid).await?;
         if existing.pin().is_some_and(|pin| pin.kind == PinType::Meta) {
             return Ok(None);
         }
-        let Some(shards) = shards else { return self.restore_requests(whole, content).await.map(Some) };
-        if self.has_all([list].into_iter().chain(shards)).await? || !self.has_all([saved.cid]).await? {
-            return Ok(None);
+        let shards = self.catalog.get(list)?.and_then(|placed| placed.entry.linked());
+        let cause = match &shards {
+            None => format!("the list of its shards, {list}, is not in the backup"),
+            Some(shards) if self.has_all([list].iter().chain(shards).copied()).await? => return Ok(None),
+            Some(_) if !self.has_all([root.cid]).await? => return Ok(None),
+            Some(_) => "a shard of it is damaged".into(),
+        };
+        if content == Content::Whole {
+            self.job.met_damage(format!("{}: {cause}", root.cid));
         }
+        let mut whole = saved.clone();
+        whole
+            .by_owner
+            .values_mut()
+            .filter(|pin| pin.kind == PinType::Meta)
+            .for_each(|pin| *pin = sharded::as_whole(pin));
         match self.restore_requests(whole, content).await {
-            // It can be too large for one peer.
-            Err(Error::Cluster(_)) => Ok(None),
+            Err(Error::Cluster(error)) if error.kind == RpcErrorKind::Full && shards.is_some() => Ok(None),
             outcome => {
-                self.job.note(format!("{} is pinned as a whole, because a shard of it is damaged", saved.cid)).await;
-                outcome.map(Some)
+                let outcome = outcome?;
+                self.job.note(format!("{} is pinned as a whole, because {cause}", root.cid)).await;
+                Ok(Some(outcome))
             }
         }
     }
@@ -278,7 +294,11 @@ impl Restorer<'_> {
 
     async fn allocate(&self, pin: &Pin, bytes: u64) -> Result<Vec<PeerId>> {
         let peers = self.rpc.call::<Cluster::AllocateBytes>(Target::Local, (pin.clone(), bytes)).await;
-        peers.map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))
+        peers.map_err(|error| {
+            // Otherwise no allocation was tried.
+            let kind = if error.kind == RpcErrorKind::Failed { RpcErrorKind::Full } else { error.kind };
+            RpcError::new(kind, format!("{error} (if the cluster has too few peers, use --replication)")).into()
+        })
     }
 
     /// Without `holders`, peers are allocated.
