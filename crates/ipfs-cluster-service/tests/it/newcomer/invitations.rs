@@ -272,6 +272,26 @@ fn proc_a_founder_that_has_lost_its_trust_in_the_members_waits_for_their_pinset(
 }
 
 #[test]
+fn proc_a_founder_with_users_that_has_lost_its_trust_in_the_members_waits_for_their_pinset() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let (admin, founder) = Admin::found(&first, "crdt");
+    let joined = start(&second, &admin.ok(&first, "peers invite")).until_up();
+    ["# member", "has-users"].iter().for_each(|part| until_peerstore_has(&first, part));
+    drop((joined, founder));
+    keep_only_settings(&first);
+    let mut program = service();
+    program.env("CLUSTER_RESTAPI_BASICAUTHCREDENTIALS", "root:a-long-password");
+
+    let _restored = first.start(program, &["daemon"], "");
+
+    eventually(|| {
+        let health = Admin("root:a-long-password".into()).run(&first, "health").stdout;
+        if health.contains("no member that has the pinset") { Ok(()) } else { Err(health) }
+    });
+}
+
+#[test]
 fn proc_a_member_that_has_missed_an_invitation_does_not_prove_the_pinset() {
     let Some(machines) = Machines::new() else { return };
     let [first, second, third] = [1, 2, 3].map(|number| Host::new(&machines, number));
