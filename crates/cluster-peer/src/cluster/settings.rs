@@ -29,6 +29,15 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 const NOT_IN_FORCE: &str = "the change is not in force: another one has replaced it, or not all raft members are upgraded (see \
                             `ipfs-cluster-ctl config ls`)";
 
+/// The settings that begin so decide what a peer keeps, so they matter at followers too.
+const OF_CONNECTOR: &str = "ipfs_connector.";
+
+/// A published cluster can have thousands.
+const FOLLOWERS_NAMED_MAX: usize = 3;
+
+const FOLLOWS: &str =
+    "it is a follower that holds pins, and followers use only the published configuration: change that too";
+
 /// Why a member does not say which settings it uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unanswered {
@@ -80,6 +89,9 @@ impl SharedSettings for MainCluster {
             return Err(ClusterError::Invalid(NOT_IN_FORCE.into()));
         }
         report.settings.retain(|setting| keys.contains(&setting.key));
+        if keys.iter().any(|key| key.starts_with(OF_CONNECTOR)) {
+            report.unanswered.extend(self.followers_with_pins()?);
+        }
         Ok(report)
     }
 
@@ -208,6 +220,12 @@ impl MainCluster {
         let answers = join_all(members.iter().map(|peer| self.settings_at(*peer))).await;
         self.load_settings()?;
         Ok(members.into_iter().zip(answers).collect())
+    }
+
+    fn followers_with_pins(&self) -> Result<Vec<MemberValue>, ClusterError> {
+        let holders = BTreeSet::from_iter(self.state.placements()?.into_keys().flat_map(|at| at.peers));
+        let followers = holders.into_iter().filter(|peer| self.roster.is_follower(peer)).take(FOLLOWERS_NAMED_MAX);
+        Ok(followers.map(|peer| MemberValue::new(peer, self.roster.name_of(&peer), FOLLOWS.into())).collect())
     }
 
     async fn compare_settings(&self) -> Result<SettingsReport, ClusterError> {

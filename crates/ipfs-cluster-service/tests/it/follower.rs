@@ -184,6 +184,8 @@ async fn proc_a_follower_collects_neither_a_replaced_version_nor_a_removed_pin_t
         client.pin(&cid, &at_follower).await.expect("pinned");
         until("the follower has it", || is_pinned(&cid));
     }
+    let said = peer.ctl(&["config", "set", "unpin_grace", "48h"]).stderr;
+    assert!(said.contains("followers use only the published configuration"), "{said}");
     let mut collected = 0;
     until("only the follower has them", || {
         let said = peer.ctl(&["ipfs", "gc", "--local"]).stdout;
