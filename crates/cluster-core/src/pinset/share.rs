@@ -197,10 +197,15 @@ impl Share {
         }
     }
 
-    /// Removes a pin that did not fit from the share, unless it is allocated to this peer by name. Returns whether it
-    /// did.
+    /// Notes a pin that did not fit, so that less important ones make room for it. Returns whether it has left the share for that
+    /// time. One that names this peer stays, and gets room for as long as the tracker retries it.
     pub fn leave(&mut self, pin: &Pin) -> bool {
-        let Some(place) = self.place(pin) else { return false };
+        let Some(place) = self.place(pin) else {
+            if self.left.len() < LEFT_MAX {
+                self.left.insert(pin.cid, Misfit { place: (0, 0), retries: 0, state: Left::Waiting });
+            }
+            return false;
+        };
         let retries = match self.left.get(&pin.cid) {
             None if self.left.len() < LEFT_MAX => 0,
             Some(Misfit { retries, state: Left::Retried, .. }) => retries + 1,
@@ -402,6 +407,25 @@ mod tests {
         assert!(share.adapt(Room { used: 0, max: 100 }, 1, true).is_gt() && share.has(&pin(1)));
         assert!(share.leave(&pin(1)) && !share.leave(&named));
         assert!(!share.has(&pin(1)) && share.has(&pin(2)) && !share.has(&among(1, pin(2))) && share.has(&named));
+    }
+
+    #[test]
+    fn a_full_share_makes_room_for_a_pin_that_names_its_peer() {
+        let me = next_peer();
+        let pins: Vec<Pin> = (0..1_000).map(pin).collect();
+        let mut share = share(me, Reach::ForAll, &pins);
+        let used = |share: &Share| 4 * pins.iter().filter(|pin| share.has(pin)).count() as u64;
+        while share.adapt(Room { used: used(&share), max: 1_000 }, 1_000, true).is_ne() {}
+        let named = Pin { allocations: vec![me], ..Pin::new(pin(2_000).cid, PinOptions::default()) };
+
+        // Each attempt fills the space.
+        let attempts = (1..20).find(|_| {
+            share.leave(&named);
+            share.adapt(Room { used: 1_000, max: 1_000 }, 1_001, true);
+            used(&share) + 500 <= 1_000
+        });
+
+        assert!(attempts.is_some() && used(&share) > 350, "{attempts:?}, {}", used(&share));
     }
 
     /// A share that has become too small for any pin must grow again.
