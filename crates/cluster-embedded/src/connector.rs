@@ -449,7 +449,8 @@ impl IpfsConnector for Embedded {
 
     async fn make_room(&self) -> Result<(), ConnectorError> {
         self.delivered.settle(&*self.node.clock).await;
-        self.end_graces().await?;
+        // A collection must work on a full disk.
+        let _its_worker_reports_it = self.end_graces().await;
         if self.node.blocking(Node::has_lost_graces).await? { Ok(()) } else { self.collect().await.map(drop) }
     }
 

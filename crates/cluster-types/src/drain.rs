@@ -60,7 +60,7 @@ pub struct DrainProgress {
     pub started_at: Timestamp,
     /// Pins that too few other peers hold completely. For a peer that has left: not 0 if its drain has not reported its end.
     pub pins_left: u64,
-    /// Pins that were handed over since the beginning.
+    /// Pins that have stopped depending on it since the beginning. That includes those whose copy it had lost.
     pub pins_done: u64,
     /// Size of the pins that are left, as far as it is known.
     pub bytes_left: u64,

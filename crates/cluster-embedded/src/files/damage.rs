@@ -1,7 +1,8 @@
 //! Reports damage in the mutable file system. It is no pin, so no status shows that, and nothing repairs it.
 //!
 //! `files cp` only links to content, so a missing block need not be lost. A file lists the blocks that were absent when they were linked,
-//! and every other missing block is lost. The list is no row, because it must outlive the index. An old or a missing list hides no loss.
+//! and every other missing block is lost. The list is no row, because it must outlive the index. A block leaves it with the first search after it has
+//! arrived; until then only the index shows its loss. Each entry is a link of a stored block, so the list is smaller than the store.
 
 use super::stored_root;
 use crate::node::Node;
