@@ -68,9 +68,8 @@ pub trait PinTracker: Component {
         false
     }
 
-    /// For such a tracker: what its daemon has without a pin of these pins, and of the versions that they replace, and must keep
-    /// because no other peer has confirmed a copy.
-    async fn unconfirmed_roots(&self, _pins: Vec<Pin>) -> Vec<Cid> {
+    /// For such a tracker: those of these pins that its daemon has not pinned, and of which too few other peers confirm a copy.
+    async fn unconfirmed(&self, _pins: Vec<Pin>) -> Vec<Cid> {
         Vec::new()
     }
 

@@ -594,8 +594,9 @@ rpc_table! {
         Closed unary CheckPath (String) -> () = for _pins |c, path| c.connector.check_path(&path);
         /// Those of these blocks that are stored at this peer. The reference does not have it.
         Trusted stream StoredBlocks (Vec<CidOf>) -> Block = |c, cids| stored::blocks(Arc::clone(&c.connector), cids);
+        // Open for the same reason as `PinTracker.Holds`: a pin that has no copy can link to blocks that only the caller has.
         /// The links of blocks that are stored at this peer. The reference does not have it.
-        Trusted stream Links (LinksRequest) -> StoredLinks = |c, request| stored::links(Arc::clone(&c.connector), request);
+        Open stream Links (LinksRequest) -> StoredLinks = |c, request| stored::links(Arc::clone(&c.connector), request);
         /// The connector's own reader of pinned files. The caller must check whose pin it reads.
         Closed unary Content (()) -> Option<Arc<dyn ContentOf>> = for _pins |c, ()| value(c.connector.pinned_content());
         /// One block.

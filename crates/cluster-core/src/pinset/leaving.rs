@@ -90,7 +90,7 @@ pub fn is_settled(placement: &Placement, copies: &[PeerCopy], me: PeerId) -> boo
         && copies::count(allocated, Counting::Staying) >= copies::needed(placement.minimum)
 }
 
-/// Whether no proof can be had. Peers of the reference tell a follower nothing, and it must keep to its space.
+/// Whether no proof can be had. Peers of the reference tell a follower nothing.
 #[must_use]
 pub fn do_all_refuse(copies: &[PeerCopy]) -> bool {
     !copies.is_empty() && copies.iter().all(|copy| copy.state == CopyState::Refuses)
@@ -106,11 +106,12 @@ pub enum Release {
 }
 
 /// As [`may_leave`], for the peer that has the copy. It never unpins what another member must hold in the same daemon.
+/// `exceeds_space`: a follower has taken the pin by itself, and has more than the space that its operator now gives it.
 ///
 /// # Errors
 /// When the copy is still needed.
-pub fn release(pin: &Pin, copies: &[PeerCopy]) -> Result<Release, StillNeeded> {
-    if pin.is_everywhere() && do_all_refuse(copies) {
+pub fn release(pin: &Pin, copies: &[PeerCopy], exceeds_space: bool) -> Result<Release, StillNeeded> {
+    if exceeds_space && do_all_refuse(copies) {
         return Ok(Release::Unpin);
     }
     let shared = Vec::from_iter(copies.iter().filter(|copy| copy.is_shared).cloned());
@@ -155,18 +156,19 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_for_every_peer_needs_one_confirmation_unless_all_members_refuse_to_answer() {
-        let goes =
-            |min, states: &[CopyState]| release(&pin(min), &Vec::from_iter(states.iter().copied().map(copy))).is_ok();
-        assert!(goes(-1, &[Fetching, Confirmed]) && goes(-1, &[Refuses, Refuses]));
-        assert!(
-            !goes(-1, &[]) && !goes(-1, &[Refuses, Silent]) && !goes(-1, &[Refuses, Fetching]) && !goes(1, &[Refuses])
-        );
+    fn a_copy_goes_without_a_confirmation_only_beyond_the_space_and_if_all_refuse_to_answer() {
+        let goes = |states: &[CopyState]| {
+            let copies = Vec::from_iter(states.iter().copied().map(copy));
+            [false, true].map(|exceeds_space| release(&pin(-1), &copies, exceeds_space).is_ok())
+        };
+        assert_eq!(goes(&[Fetching, Confirmed]), [true, true]);
+        assert_eq!(goes(&[Refuses, Refuses]), [false, true]);
+        assert_eq!([goes(&[]), goes(&[Refuses, Silent]), goes(&[Refuses, Fetching])], [[false, false]; 3]);
     }
 
     #[test]
     fn a_copy_in_a_shared_daemon_is_handed_over_and_never_unpinned() {
-        let decided = |copies: [PeerCopy; 2]| release(&pin(1), &copies).ok();
+        let decided = |copies: [PeerCopy; 2]| release(&pin(1), &copies, false).ok();
         let shared = |state| PeerCopy { is_shared: true, ..copy(state) };
         assert_eq!(decided([copy(Confirmed), shared(Confirmed)]), Some(Release::HandOver));
         assert_eq!(decided([copy(Confirmed), shared(Fetching)]), None);

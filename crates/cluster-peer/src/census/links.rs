@@ -85,7 +85,7 @@ pub(crate) fn is_stored(links: &StoredLinks) -> bool {
 }
 
 impl Census {
-    /// Whether a peer refuses the question for links: one of the reference, an earlier build, or one that does not trust this peer.
+    /// Whether a peer refuses the question for links: one of the reference, or an earlier build.
     pub(crate) async fn withholds_links(&self, peer: PeerId) -> bool {
         let request = LinksRequest { cids: Vec::new(), reads_leaves: false };
         let mut pages = self.rpc.stream::<IPFSConnector::Links>(Target::Peer(peer), request);

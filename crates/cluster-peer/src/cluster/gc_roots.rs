@@ -40,7 +40,7 @@ impl MainCluster {
         let lists = async move {
             self.wait_for_only_pinset().await?;
             if self.parts.tracker.is_limited() {
-                return Ok(self.roots_of_limited());
+                return self.roots_of_limited();
             }
             if self.can_have_unknown_uploads().await? {
                 return Err(ClusterError::NotReady(UNKNOWN_UPLOADS));
@@ -83,15 +83,22 @@ impl MainCluster {
         stream::once(lists).try_flatten().boxed()
     }
 
-    /// Such a follower must collect to keep to its space, and the members need not answer its other questions.
-    fn roots_of_limited(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
-        let tracker = Arc::clone(&self.parts.tracker);
-        let unconfirmed = move |pins| {
-            let tracker = Arc::clone(&tracker);
-            async move { Ok(tracker.unconfirmed_roots(pins).await) }
+    /// Such a follower has no trash and takes no uploads of its own. Its tracker knows which pins it leaves to others.
+    fn roots_of_limited(self: Arc<Self>) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        let replacements = Arc::new(self.replacements()?);
+        let this = Arc::clone(&self);
+        let unconfirmed = move |mut pins: Vec<Pin>| {
+            let this = Arc::clone(&this);
+            let replacements = Arc::clone(&replacements);
+            async move {
+                let stored = this.stored_roots(&pins, &replacements, |_| true).await;
+                let asked = BTreeSet::from_iter(stored.iter().map(|(_, cid)| *cid));
+                pins.retain(|pin| asked.contains(&pin.cid));
+                Ok(roots_of(stored, &BTreeSet::from_iter(this.parts.tracker.unconfirmed(pins).await)))
+            }
         };
         let pins = Arc::clone(&self.state).list().err_into();
-        pins.and_then(unconfirmed).chain(stream::once(self.needed_without_pin(false, None)).try_flatten()).boxed()
+        Ok(pins.and_then(unconfirmed).chain(stream::once(self.needed_without_pin(false, None)).try_flatten()).boxed())
     }
 
     /// Waits until the copies that have counted `since` a time of the steady clock are on their disks. A power failure must not take them after a
@@ -221,17 +228,24 @@ impl MainCluster {
         let stored = self.stored_without_pin(&pins, &replacements).await;
         let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
         pins.retain(|pin| asked.contains(&pin.cid));
-        let unconfirmed = self.unconfirmed(&pins, &unproven).await?;
-        Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
+        Ok(roots_of(stored, &self.unconfirmed(&pins, &unproven).await?))
     }
 
     /// The roots that the daemon can have of the pins of other peers, and of the versions that pins replace. Each comes
     /// with the CID of its pin.
     pub(super) async fn stored_without_pin(&self, pins: &[Pin], replacements: &Replacements) -> Vec<(Cid, Cid)> {
-        let me = self.parts.rpc.me();
+        self.stored_roots(pins, replacements, |pin| pin.is_remote_to(&self.parts.rpc.me())).await
+    }
+
+    async fn stored_roots(
+        &self,
+        pins: &[Pin],
+        replacements: &Replacements,
+        can_be_unpinned: impl Fn(&Pin) -> bool,
+    ) -> Vec<(Cid, Cid)> {
         let mut roots = Vec::new();
         for pin in pins.iter().filter(|pin| pin.kind != PinType::Meta) {
-            let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
+            let unpinned = replacements.before(pin).into_iter().chain(can_be_unpinned(pin).then_some(pin.cid));
             roots.extend(unpinned.map(|root| (root, pin.cid)));
         }
         self.stored_among(roots).await
@@ -270,6 +284,10 @@ impl MainCluster {
         let tally = self.census.take(Question::Details, self.census.with_stored_roots(asked).await).await;
         Ok(placed.iter().filter(|(cid, at)| !is_settled(at, tally.of(cid), me)).map(|(cid, _)| *cid).collect())
     }
+}
+
+fn roots_of(stored: Vec<(Cid, Cid)>, pins: &BTreeSet<Cid>) -> Vec<Cid> {
+    stored.into_iter().filter(|(_, cid)| pins.contains(cid)).map(|(root, _)| root).collect()
 }
 
 fn unexplored(pin: Cid) -> String {

@@ -56,8 +56,9 @@ impl MainCluster {
     pub(super) async fn walk_scattered(&self) -> Result<SharedWalk, ClusterError> {
         let others = self.other_storing_members().await?;
         let withhold = || join_all(others.iter().map(|peer| self.census.withholds_links(*peer)));
-        // Alone, this peer has all parents of the blocks that a pin can reach. Members need not tell a follower what they have.
-        let is_futile = others.is_empty() || self.config.follower_mode && withhold().await.contains(&true);
+        // Alone, this peer has all parents of the blocks that a pin can reach. Among Go peers, a walk ends with a doubt about the
+        // trash, which a follower does not have.
+        let is_futile = others.is_empty() || self.config.follower_mode && !withhold().await.contains(&false);
         let pins = if is_futile { stream::empty().boxed() } else { self.pins_without_copy().await? };
         Ok(SharedWalk::new(&self.census, others, pins))
     }

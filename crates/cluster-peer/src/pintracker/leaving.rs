@@ -70,7 +70,7 @@ impl TrackerShell {
 
     /// Asks at once whether enough other peers hold a pin that belongs to them.
     pub(super) async fn is_held_by_others(&self, pin: &Pin) -> bool {
-        release(pin, self.ask_all(std::slice::from_ref(pin)).await.of(&pin.cid)).is_ok()
+        release(pin, self.ask_all(std::slice::from_ref(pin)).await.of(&pin.cid), false).is_ok()
     }
 
     /// Whether content that is now pinned in shards can be unpinned as a whole.
@@ -115,10 +115,11 @@ impl TrackerShell {
                 blocking(|| rows.filter_map(|(cid, _)| self.state.get(&cid).transpose()).collect::<Result<_, _>>())?;
             pins.retain(|pin| self.aim(pin) == Aim::Remote);
             let tally = self.ask_all(&pins).await;
+            let exceeded = self.exceeded_share().await;
             let now = self.now();
             let mut events = Vec::with_capacity(pins.len());
             for pin in pins {
-                match release(&pin, tally.of(&pin.cid)) {
+                match release(&pin, tally.of(&pin.cid), exceeded.is_some_and(|share| share.is_optional(&pin))) {
                     Ok(release) => {
                         round.confirmed += 1;
                         self.confirmations.confirm(&pin, release, now);

@@ -7,7 +7,7 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::ports::sleep;
 use cluster_core::pinset::leaving::{do_all_refuse, may_leave};
 use cluster_core::pinset::share::{Ranks, Reach, Room, Share};
-use cluster_types::{Cid, IpfsPinStatus, PeerId, Pin, PinType};
+use cluster_types::{Cid, IpfsPinStatus, PeerId, Pin};
 use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -41,6 +41,11 @@ impl OwnShare {
         self.lock().has(pin)
     }
 
+    /// Whether this peer takes a pin if it fits.
+    pub(super) fn is_optional(&self, pin: &Pin) -> bool {
+        self.lock().place(pin).is_some()
+    }
+
     /// Counts a pin that was added or changed.
     pub(super) fn count(&self, pin: &Pin) {
         self.lock().count(pin);
@@ -55,8 +60,7 @@ impl OwnShare {
         self.lock().recount(ranks);
     }
 
-    /// Records the result of a pin. If there was no space for a pin that does not name this peer, it is left to the
-    /// others.
+    /// Records the result of a pin. If there was no space, the share makes room for it.
     pub(super) fn note(&self, pin: &Pin, pinned: &Result<(), ConnectorError>) {
         if matches!(pinned, Err(ConnectorError::Full(_))) {
             self.garbage.store(true, Ordering::Relaxed);
@@ -91,23 +95,24 @@ impl OwnShare {
 }
 
 impl TrackerShell {
-    /// See [`PinTracker::unconfirmed_roots`](cluster_component::component::PinTracker::unconfirmed_roots).
-    pub(super) async fn unconfirmed_roots(&self, pins: Vec<Pin>) -> Vec<Cid> {
-        let connector = &self.parts.connector;
-        let (mut asked, mut stored) = (Vec::new(), Vec::new());
-        for pin in pins.into_iter().filter(|pin| pin.kind != PinType::Meta) {
-            let mut roots = Vec::new();
-            for root in pin.options.pin_update.into_iter().chain([pin.cid]) {
-                roots.extend((connector.has_block(&root).await != Ok(false)).then_some(root));
-            }
-            if !roots.is_empty() && !connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth)) {
-                asked.push(pin);
-                stored.push(roots);
-            }
+    /// See [`PinTracker::unconfirmed`](cluster_component::component::PinTracker::unconfirmed).
+    pub(super) async fn unconfirmed(&self, pins: Vec<Pin>) -> Vec<Cid> {
+        let mut asked = Vec::new();
+        for pin in pins {
+            let is_held = self.parts.connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth));
+            asked.extend((!is_held).then_some(pin));
         }
         let tally = self.ask_all(&asked).await;
-        let is_needed = |pin: &Pin| may_leave(pin, tally.of(&pin.cid)).is_err() && !do_all_refuse(tally.of(&pin.cid));
-        asked.iter().zip(stored).filter(|(pin, _)| is_needed(pin)).flat_map(|(_, roots)| roots).collect()
+        // Among Go peers, the parts of pins that did not fit would stay for good.
+        let is_needed = |pin: &&Pin| may_leave(pin, tally.of(&pin.cid)).is_err() && !do_all_refuse(tally.of(&pin.cid));
+        asked.iter().filter(is_needed).map(|pin| pin.cid).collect()
+    }
+
+    /// The share, if the daemon holds more than it has space for. It stores nothing beyond that, so the space was reduced.
+    pub(super) async fn exceeded_share(&self) -> Option<&OwnShare> {
+        let share = self.share.as_ref()?;
+        let stat = self.parts.connector.repo_stat().await.ok()?;
+        (stat.repo_size > stat.storage_max).then_some(share)
     }
 
     /// Takes more pins while there is space, and gives some up when there is too little.

@@ -694,8 +694,8 @@ impl PinTracker for TrackerComponent {
         self.0.share.is_some()
     }
 
-    async fn unconfirmed_roots(&self, pins: Vec<Pin>) -> Vec<Cid> {
-        self.0.unconfirmed_roots(pins).await
+    async fn unconfirmed(&self, pins: Vec<Pin>) -> Vec<Cid> {
+        self.0.unconfirmed(pins).await
     }
 
     fn marks_ended_copies(&self) -> bool {

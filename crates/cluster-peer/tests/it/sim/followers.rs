@@ -1,15 +1,18 @@
 //! Tests a follower that has no room for the pins for every peer.
 
 use super::cluster::{Cluster, cid, copies};
-use super::peer::{Setup, setup};
+use super::folders::folder_of;
+use super::peer::{Setup, name_of, setup};
 use cluster_component::component::{GcRoots, Members as _, Pins as _, Reports as _};
 use cluster_types::health::Condition;
 use cluster_types::{Pin, PinOptions, TrackerStatus};
+use futures::TryStreamExt;
 
-/// Peer 0 is that follower.
+/// Peer 0 is that follower. Nobody trusts it.
 fn with_members(count: usize) -> Cluster {
-    let follower = Setup { follows: true, is_limited: true, ..setup(-1, -1) };
-    Cluster::with([follower].into_iter().chain(vec![setup(-1, -1); count]).collect())
+    let member = Setup { trusted: (1..=count).map(|number| name_of(number).to_string()).collect(), ..setup(-1, -1) };
+    let follower = Setup { follows: true, is_limited: true, ..member.clone() };
+    Cluster::with([follower].into_iter().chain(vec![member; count]).collect())
 }
 
 fn has_at_follower(cluster: &Cluster, item: u8) -> bool {
@@ -82,4 +85,23 @@ fn a_follower_that_is_cut_off_ends_no_grace() {
     cluster.crash(1);
 
     assert!(!can_end(&cluster));
+}
+
+#[test]
+fn a_follower_keeps_the_blocks_that_a_pin_without_a_copy_reaches_through_a_member() {
+    let cluster = with_members(1);
+    let folder = folder_of(cid(1));
+    cluster.peers[0].daemon.world().blocks.insert(cid(1), Default::default());
+    cluster.peers[1].daemon.world().blocks.insert(folder.cid, folder.data.clone());
+    cluster.peers[1].daemon.world().unpinnable.insert(folder.cid, "no space".into());
+    let options = PinOptions { user_allocations: Some(vec![cluster.id(1)]), ..copies(1) };
+    cluster.ask(1, move |c| async move { c.pin(Pin::new(folder.cid, options)).await }).expect("pinned");
+    cluster.run(30);
+    let kept = || cluster.ask(0, |c| c.roots().try_concat());
+    assert_eq!(kept(), Ok(vec![cid(1)]));
+
+    cluster.peers[1].daemon.world().unpinnable.clear();
+    cluster.run(900);
+
+    assert_eq!(kept(), Ok(vec![]));
 }
