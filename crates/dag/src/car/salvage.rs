@@ -5,24 +5,25 @@ use cid::Cid;
 use std::ops::Range;
 use unsigned_varint::decode;
 
-/// How many times the size of its input a search hashes. The data of a damaged block can look like many long sections.
-const EFFORT_MAX: usize = 8;
+/// How many bytes a search hashes in vain. Damaged data can look like many long sections: the largest block, if it is full of CIDs, has
+/// about 7 GiB of them.
+const EFFORT_MAX_BYTES: u64 = 16 << 30;
 
 /// Returns each section that matches its CID, with the place of its data. One can begin at any byte.
 #[must_use]
 pub fn salvage(bytes: &[u8]) -> Vec<(Cid, Range<usize>)> {
     let mut found = Vec::new();
-    let mut effort = bytes.len().saturating_mul(EFFORT_MAX);
+    let mut effort = 0;
     let mut at = 0;
-    while at < bytes.len() {
+    while at < bytes.len() && effort < EFFORT_MAX_BYTES {
         let section = section_at(bytes, at);
         at += 1;
         let Some((cid, data)) = section else { continue };
-        let Some(left) = effort.checked_sub(data.len()) else { break };
-        effort = left;
         if verify(&cid, &bytes[data.clone()]) {
             at = data.end;
             found.push((cid, data));
+        } else {
+            effort += data.len() as u64;
         }
     }
     found
@@ -58,5 +59,15 @@ mod tests {
             let others = blocks.iter().zip(1..).filter(|(_, number)| *number != owner).map(|(block, _)| *block);
             assert_eq!(found, Vec::from_iter(others), "byte {at}");
         }
+    }
+
+    #[test]
+    fn a_damaged_block_that_is_full_of_cids_hides_no_later_one() {
+        let cid_of = |data: &[u8]| Naming { version_1: true, ..Naming::default() }.cid(crate::RAW, data);
+        let cids = Vec::from_iter((0..2_000_u32).flat_map(|number| cid_of(&number.to_be_bytes()).to_bytes()));
+        let later = vec![7; 100_000];
+        let bytes = [section(&cid_of(b"other"), &cids), section(&cid_of(&later), &later)].concat();
+
+        assert_eq!(salvage(&bytes), [(cid_of(&later), bytes.len() - later.len()..bytes.len())]);
     }
 }
