@@ -93,7 +93,7 @@ impl Catalog {
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
-            let (mut index, is_whole) = index_of(job, &name).await?;
+            let (mut index, is_whole) = index_of(job, &name, listed.size).await?;
             let mut size = listed.size;
             if is_whole {
                 let remains = job.bucket.remains(&pack::path(&name), size, index.content_bytes()).await;
@@ -154,7 +154,7 @@ impl Catalog {
         self.read_other_copy(job, cid, u32::MAX).await
     }
 
-    /// Reads a block from any pack but this one, and reports those at which that fails.
+    /// Reads a block from any pack but this one, and reports those at which that fails. Last, it tries to rebuild it.
     pub(crate) async fn read_other_copy(&self, job: &Job, cid: Cid, failed: u32) -> Result<Option<Bytes>> {
         for copy in 0..COPIES_MAX {
             let Some(Placed { pack, entry }) = self.get_copy(cid, copy)? else { break };
@@ -168,7 +168,7 @@ impl Catalog {
                 None => job.object_damaged(self.path_of(pack), "is damaged").await,
             }
         }
-        Ok(None)
+        Ok(self.get(cid)?.and_then(|placed| placed.entry.rebuilt()))
     }
 
     /// `None`: the pack is missing or unreadable, which is reported.
@@ -227,13 +227,19 @@ fn key_of_copy(cid: &Cid, copy: u8) -> Vec<u8> {
 }
 
 /// The blocks that a pack should have, by its index or else by its own bytes, and whether these are all.
-pub(crate) async fn index_of(job: &Job, name: &str) -> Result<(Index, bool)> {
-    if let Some(index) = read_index(job, name).await? {
-        return Ok((index, true));
+pub(crate) async fn index_of(job: &Job, name: &str, size: u64) -> Result<(Index, bool)> {
+    let scan = async || {
+        let plain = job.unless_damaged(job.bucket.read(&pack::path(name)).await).await?.flatten();
+        Ok::<_, Error>(pack::scan(&plain.unwrap_or_default().bytes))
+    };
+    let Some(mut index) = read_index(job, name).await? else {
+        let (entries, damage) = scan().await?;
+        return Ok((Index { entries, stored_bytes: None }, damage.is_none()));
+    };
+    if !job.bucket.fits(size, index.content_bytes()) {
+        index.relocate(&scan().await?.0);
     }
-    let plain = job.unless_damaged(job.bucket.read(&pack::path(name)).await).await?.flatten();
-    let (entries, damage) = pack::scan(&plain.unwrap_or_default().bytes);
-    Ok((Index { entries, stored_bytes: None }, damage.is_none()))
+    Ok((index, true))
 }
 
 /// The content of a pack. `None`: it does not exist.

@@ -14,6 +14,7 @@ use crate::error::Result;
 use bytes::{Buf, BufMut, Bytes};
 use cluster_types::Cid;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use std::collections::HashMap;
 use std::ops::Range;
 
 pub(crate) const FOLDER: &str = "index";
@@ -45,6 +46,14 @@ impl Index {
     pub(crate) fn content_bytes(&self) -> u64 {
         self.entries.last().map_or(0, |last| last.range().end)
     }
+
+    /// Takes the places at which blocks were found in a pack that has lost or gained bytes.
+    pub(crate) fn relocate(&mut self, found: &[Entry]) {
+        let offsets: HashMap<Cid, u32> = found.iter().map(|entry| (entry.cid, entry.offset)).collect();
+        for entry in &mut self.entries {
+            entry.offset = offsets.get(&entry.cid).copied().unwrap_or(entry.offset);
+        }
+    }
 }
 
 impl Entry {
@@ -68,6 +77,13 @@ impl Entry {
         let from = usize::try_from(u64::from(self.offset).checked_sub(start)?).ok()?;
         let data = bytes.get(from..)?.get(..self.length as usize)?;
         dag::hash::verify(&self.cid, data).then(|| bytes.slice_ref(data))
+    }
+
+    /// The node of a shard, or the list of shards, has nothing but its links.
+    pub(crate) fn rebuilt(&self) -> Option<Bytes> {
+        let links = self.linked().filter(|_| self.cid.codec() == dag::links::DAG_CBOR)?;
+        let node = dag::shard::node(&Vec::from_iter(links.iter().map(|link| **link)));
+        (node.cid == *self.cid).then_some(node.data)
     }
 
     pub(crate) fn linked(&self) -> Option<Vec<Cid>> {

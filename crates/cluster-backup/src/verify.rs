@@ -258,14 +258,18 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
         job.object_damaged(index::path(name), "is damaged: the next backup rebuilds it").await;
     }
     let (found, damage) = pack::scan(&plain.bytes);
-    let index = index.flatten().map(|index| index.entries);
-    let differs = index.as_ref().is_some_and(|index| *index != found);
+    let mut index = index.flatten();
+    let differs = index.as_ref().is_some_and(|index| index.entries != found);
     let damage = plain.is_damaged.then(|| "it has another size, or a part of it cannot be decrypted".into()).or(damage);
     let Some(damage) = damage.or_else(|| differs.then(|| "it differs from its index".into())) else {
         return Ok((found, true));
     };
     job.object_damaged(pack::path(name), format!("is damaged: {damage}")).await;
-    let mut good = index.unwrap_or(found);
+    // As for a restore.
+    if let Some(index) = index.as_mut().filter(|index| index.content_bytes() != plain.bytes.len() as u64) {
+        index.relocate(&found);
+    }
+    let mut good = index.map_or(found, |index| index.entries);
     good.retain(|entry| entry.checked_data(&plain.bytes, 0).is_some());
     Ok((good, false))
 }

@@ -6,7 +6,7 @@
 use crate::bucket::SMALL_AT_ONCE;
 use crate::catalog::{self, Catalog};
 use crate::error::{Error, Result};
-use crate::index::{self, Entry};
+use crate::index::{self, Entry, Index};
 use crate::job::Job;
 use crate::manifest::{self, Stored};
 use crate::packer::{BATCH_MAX, Packer, packing};
@@ -43,7 +43,7 @@ pub(super) async fn remove(
     let mut unneeded = Vec::new();
     let mut partly_needed = Vec::new();
     for number in this.going.clone() {
-        match &this.blocks_to_copy(number).await?[..] {
+        match &this.blocks_to_copy(number).await?.0[..] {
             [] => unneeded.push(number),
             blocks => partly_needed.push((blocks.iter().map(|block| u64::from(block.length)).sum::<u64>(), number)),
         }
@@ -81,6 +81,10 @@ pub(super) async fn remove(
     remove_leftovers(job).await
 }
 
+fn changed(name: &str) -> Error {
+    Error::Conflict(format!("{} was pruned or damaged meanwhile", pack::path(name)))
+}
+
 /// Parts of 1, 2, 4 and so on.
 fn doubling<T>(all: &[T]) -> impl Iterator<Item = &[T]> {
     let starts = std::iter::successors(Some(0), |start| Some(2 * start + 1)).take_while(|start| *start < all.len());
@@ -104,28 +108,37 @@ impl Removal<'_> {
     async fn read_copies(&self, first: usize) -> Result<()> {
         let names = Vec::from_iter(self.copies.packs()[first..].iter().map(|pack| pack.name.clone()));
         for name in names {
-            let (good, is_whole) = verify::check_pack(self.job, &name).await?;
-            if !is_whole {
-                retired::retire_as_damaged(&self.job.bucket, &name).await?;
-            }
-            if !is_whole || good.is_empty() {
-                return Err(Error::Conflict(format!("{} was pruned or damaged meanwhile", pack::path(&name))));
+            if !self.is_whole(&name).await? {
+                return Err(changed(&name));
             }
         }
         Ok(())
+    }
+
+    /// Reads a pack that must stay, and marks it if it is damaged.
+    async fn is_whole(&self, name: &str) -> Result<bool> {
+        let (good, is_whole) = verify::check_pack(self.job, name).await?;
+        if is_whole && good.is_empty() {
+            return Err(changed(name));
+        }
+        if !is_whole && !self.is_dry_run {
+            retired::retire_as_damaged(&self.job.bucket, name).await?;
+        }
+        Ok(is_whole)
     }
 
     fn name_of(&self, number: u32) -> String {
         self.catalog.packs()[number as usize].name.clone()
     }
 
-    /// The needed blocks of a pack that have no good copy outside of the packs that go.
-    async fn blocks_to_copy(&mut self, number: u32) -> Result<Vec<Entry>> {
+    /// The needed blocks of a pack that have no good copy outside of the packs that go, and its index if that lists all.
+    async fn blocks_to_copy(&mut self, number: u32) -> Result<(Vec<Entry>, Option<Index>)> {
         let mut blocks = Vec::new();
         let mut own_bytes = 0;
-        let (index, are_all) = catalog::index_of(self.job, &self.name_of(number)).await?;
+        let size = self.catalog.packs()[number as usize].size;
+        let (index, are_all) = catalog::index_of(self.job, &self.name_of(number), size).await?;
         self.unlisted.extend((!are_all).then_some(number));
-        for entry in index.entries {
+        for entry in &index.entries {
             let Some(first) = self.catalog.get(entry.cid)? else { continue };
             if self.needed.get(&catalog::key(&entry.cid))?.is_none() {
                 continue;
@@ -134,17 +147,13 @@ impl Removal<'_> {
                 own_bytes += u64::from(entry.length);
             }
             if self.copies.get(entry.cid)?.is_none() && !self.is_good_twin(first.pack).await? {
-                blocks.push(entry);
+                blocks.push(entry.clone());
             }
         }
         if own_bytes < self.catalog.packs()[number as usize].needed_bytes.unwrap_or(0) {
-            return Err(self.changed(number));
+            return Err(changed(&self.name_of(number)));
         }
-        Ok(blocks)
-    }
-
-    fn changed(&self, number: u32) -> Error {
-        Error::Conflict(format!("{} was pruned or damaged meanwhile", self.catalog.path_of(number)))
+        Ok((blocks, are_all.then_some(index)))
     }
 
     /// Whether a pack stays, and all its blocks are whole.
@@ -155,13 +164,7 @@ impl Removal<'_> {
         if let Some(is_whole) = self.twins.get(&number) {
             return Ok(*is_whole);
         }
-        let (good, is_whole) = verify::check_pack(self.job, &self.name_of(number)).await?;
-        if is_whole && good.is_empty() {
-            return Err(self.changed(number));
-        }
-        if !is_whole && !self.is_dry_run {
-            retired::retire_as_damaged(&self.job.bucket, &self.name_of(number)).await?;
-        }
+        let is_whole = self.is_whole(&self.name_of(number)).await?;
         self.twins.insert(number, is_whole);
         Ok(is_whole)
     }
@@ -169,11 +172,10 @@ impl Removal<'_> {
     /// Returns whether the pack can go. One with a needed block that is damaged everywhere stays, since it may yet be repaired.
     async fn copy(&mut self, packer: &Packer<'_>, number: u32) -> Result<bool> {
         let job = self.job;
-        let entries = self.blocks_to_copy(number).await?;
+        let (entries, index) = self.blocks_to_copy(number).await?;
         let name = self.name_of(number);
-        let index = catalog::read_index(job, &name).await?;
         let bytes = match job.unless_damaged(catalog::read_pack(job, &name, index.as_ref()).await).await? {
-            Some(read) => read.ok_or_else(|| self.changed(number))?.bytes,
+            Some(read) => read.ok_or_else(|| changed(&name))?.bytes,
             None => Default::default(),
         };
         let mut blocks = Vec::new();

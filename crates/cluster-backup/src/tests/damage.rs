@@ -581,3 +581,13 @@ async fn a_prune_keeps_a_pack_whose_copy_has_not_arrived_whole() {
     }
     assert!(has_copied);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pack_that_has_lost_bytes_of_its_header_costs_no_block() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.remove(0);
+    world.change(&name, |bytes| drop(bytes.drain(10..20))).await;
+
+    assert_eq!(world.try_read_back().await, Ok(1));
+    assert_eq!(world.verify().await, (vec![name], vec![Complete]));
+}
