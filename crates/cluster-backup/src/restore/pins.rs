@@ -136,7 +136,7 @@ impl Restorer<'_> {
     }
 
     /// Without the list or the node of a shard, no shard keeps the blocks below it. As in an import, an ordinary pin of the root does
-    /// then. `None`: shards keep more, or the cluster has them.
+    /// then. But it keeps nothing below a missing block, and a Kubo nothing at all. `None`: shards keep more, or the cluster has them.
     async fn restore_unsharded(
         &self,
         saved: &Requests,
@@ -152,7 +152,7 @@ impl Restorer<'_> {
         let cause = match &shards {
             None => format!("the list of its shards, {list}, is not in the backup"),
             Some(shards) if self.has_all([list].iter().chain(shards).copied()).await? => return Ok(None),
-            Some(_) if !self.has_all([root.cid]).await? => return Ok(None),
+            Some(_) if !self.can_read(&sharded::as_whole(root)).await? => return Ok(None),
             Some(_) => "a shard of it is damaged".into(),
         };
         if content == Content::Whole {
@@ -172,6 +172,16 @@ impl Restorer<'_> {
                 Ok(Some(outcome))
             }
         }
+    }
+
+    /// Whether the backups have all content of a pin. A dry run reads none.
+    async fn can_read(&self, pin: &Pin) -> Result<bool> {
+        let mut reader = Reader::new(self.job, self.catalog, pin);
+        if self.is_dry_run {
+            reader.skip_all().await?;
+        }
+        while reader.lack().is_none() && reader.next().await?.is_some() {}
+        Ok(reader.lack().is_none())
     }
 
     /// Whether the backups have a good copy of each of these blocks. A dry run reads none.
@@ -273,8 +283,8 @@ impl Restorer<'_> {
         let can_be_version = self.is_named && (owner.is_followed() || owner == Owner::SHARED);
         let paths = Vec::from_iter(Followed::all(&pin.options).map(|(path, _)| path.to_owned()));
         for path in paths.iter().filter(|_| can_be_version) {
-            let records = self.rpc.call::<Accounts::Records>(Target::Local, Following::prefix(path)).await?;
-            if exists || Following::new(path, records).is_inherited() {
+            let records = || self.rpc.call::<Accounts::Records>(Target::Local, Following::prefix(path));
+            if exists || Following::new(path, records().await?).is_inherited() {
                 self.job.note(format!("{} stays as an ordinary pin, whatever {path} leads to", pin.cid)).await;
                 return Ok(follow::as_ordinary(pin, path, self.job.clock.now().wall));
             }

@@ -388,41 +388,64 @@ fn proc_a_version_that_is_restored_by_its_cid_is_an_ordinary_pin_in_a_new_cluste
 }
 
 #[test]
-fn proc_sharded_content_whose_shard_is_damaged_in_the_backup_is_restored_as_a_whole() {
-    restore_with_damaged("shard-pin", "a shard of it is damaged");
+fn proc_a_damaged_node_of_a_shard_is_rebuilt_from_the_index() {
+    let (folder, files) = with_damaged(&["shard-pin", "clusterdag-pin"]);
+    let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+
+    new.ctl(3, "backup restore");
+
+    assert!(new.ctl(0, "pin ls --filter meta-pin").contains("file"));
+    new.ctl(0, "ipfs gc");
+    new.compare(&files);
 }
 
 #[test]
-fn proc_sharded_content_whose_list_is_lost_with_its_index_is_restored_as_a_whole() {
-    restore_with_damaged("clusterdag-pin", "the list of its shards");
+fn proc_sharded_content_whose_shard_or_list_is_lost_with_the_index_is_restored_as_a_whole() {
+    for (kind, cause) in [("shard-pin", "a shard of it is damaged"), ("clusterdag-pin", "the list of its shards")] {
+        let (folder, files) = with_damaged(&[kind]);
+        fs::remove_dir_all(folder.path().join("index")).expect("removed");
+        let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+
+        let said = new.ctl(0, "--enc json backup restore");
+
+        assert!(said.contains(&format!("is pinned as a whole, because {cause}")), "{said}");
+        new.ctl(0, "ipfs gc");
+        new.compare(&files);
+    }
 }
 
-fn restore_with_damaged(kind: &str, cause: &str) {
+#[test]
+fn proc_sharded_content_that_is_incomplete_as_a_whole_keeps_its_shards() {
+    let (folder, _) = with_damaged(&["shard-pin"]);
+    damage_packs(folder.path());
+    fs::remove_dir_all(folder.path().join("index")).expect("removed");
+    let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+
+    new.ctl(3, "backup restore");
+
+    assert!(new.ctl(0, "pin ls --filter meta-pin").contains("file"));
+}
+
+/// A location with a sharded file, in which the node of a pin of each of these kinds is damaged.
+fn with_damaged(kinds: &[&str]) -> (tempfile::TempDir, Files) {
     let folder = tempfile::tempdir().expect("a folder");
     let old = Cluster::start("crdt", 1, &in_folder(folder.path()));
     let files = old.add(1, 600_000, "--name=file --shard --shard-size=300000");
     old.totals("create");
-    let parts = old.ctl(0, &format!("pin ls --filter {kind}"));
-    let part: cluster_types::Cid = parts.split(' ').next().and_then(|cid| cid.parse().ok()).expect(&parts);
-    for pack in fs::read_dir(folder.path().join("packs")).expect("listed").map(|entry| entry.expect("listed").path()) {
-        let (mut bytes, cid) = (fs::read(&pack).expect("read"), part.to_bytes());
-        // The header and the list name it too, and have a zero before it.
-        let is_its_section = |at: &usize| bytes[*at..].starts_with(&cid) && bytes[at - 1] != 0;
-        if let Some(at) = (1..bytes.len()).find(is_its_section) {
-            bytes[at + cid.len() + 10] ^= 1;
-            fs::write(pack, bytes).expect("written");
+    for kind in kinds {
+        let parts = old.ctl(0, &format!("pin ls --filter {kind}"));
+        let part: cluster_types::Cid = parts.split(' ').next().and_then(|cid| cid.parse().ok()).expect(&parts);
+        for pack in fs::read_dir(folder.path().join("packs")).expect("listed").map(|it| it.expect("listed").path()) {
+            let (mut bytes, cid) = (fs::read(&pack).expect("read"), part.to_bytes());
+            // The header and the list name it too, and have a zero before it.
+            let is_its_section = |at: &usize| bytes[*at..].starts_with(&cid) && bytes[at - 1] != 0;
+            if let Some(at) = (1..bytes.len()).find(is_its_section) {
+                bytes[at + cid.len() + 10] ^= 1;
+                fs::write(pack, bytes).expect("written");
+            }
         }
     }
-    if kind != "shard-pin" {
-        fs::remove_dir_all(folder.path().join("index")).expect("removed");
-    }
-
-    let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
-    let said = new.ctl(if kind == "shard-pin" { 3 } else { 0 }, "--enc json backup restore");
-
-    assert!(said.contains(&format!("is pinned as a whole, because {cause}")), "{said}");
-    new.ctl(0, "ipfs gc");
-    new.compare(&files);
+    (folder, files)
 }
 
 fn damage_packs(location: &Path) {
