@@ -25,6 +25,8 @@ pub enum CopyState {
     Kept,
     /// As [`Kept`](Self::Kept), but some blocks are damaged.
     KeptDamaged,
+    /// All of it, at a follower that the pin does not name. It can go at any time, so nothing relies on it.
+    Volunteered,
     /// A copy with damaged blocks. The reason is that of the last failed repair.
     Damaged(Reason),
     /// Not all of it yet.
@@ -96,7 +98,9 @@ impl Reason {
 /// Which copies count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counting {
-    /// For a report of what is there, or to find a source: all that can be read completely.
+    /// To find a source, or to know that content is not lost: all that can be read completely.
+    Available,
+    /// For a report of what the cluster has: those of them that are not [volunteered](CopyState::Volunteered).
     Readable,
     /// For a plan that relies on them: those that also stay where they are.
     Staying,
@@ -131,9 +135,16 @@ impl CopyState {
         match self {
             Self::Confirmed => true,
             Self::Whole | Self::Checking => counting != Counting::Confirmed,
-            Self::Outdated | Self::Kept => counting == Counting::Readable,
+            Self::Outdated | Self::Kept => matches!(counting, Counting::Available | Counting::Readable),
+            Self::Volunteered => counting == Counting::Available,
             _ => false,
         }
+    }
+
+    /// Whether the peer need not hold a pin for every peer, because it is a follower.
+    #[must_use]
+    pub fn is_optional(self) -> bool {
+        matches!(self, Self::Elsewhere | Self::Volunteered)
     }
 
     /// Whether the peer has answered the question.
@@ -221,7 +232,7 @@ pub fn needed(minimum: i32) -> usize {
 /// The size of the content in bytes; 0 if no peer that has all of it knows that.
 #[must_use]
 pub fn bytes(copies: &[PeerCopy]) -> u64 {
-    let whole = copies.iter().filter(|copy| copy.state.counts(Counting::Readable));
+    let whole = copies.iter().filter(|copy| copy.state.counts(Counting::Available));
     whole.filter_map(|copy| copy.said.progress).map(|size| size.bytes).max().unwrap_or(0)
 }
 
@@ -261,15 +272,15 @@ mod tests {
 
     #[test]
     fn each_purpose_counts_its_copies_and_a_daemon_once() {
-        use CopyState::{Checking, Confirmed, Kept, KeptDamaged, Silent, Whole};
-        let states = [Confirmed, Confirmed, Whole, Checking, Kept, KeptDamaged, Silent];
+        use CopyState::{Checking, Confirmed, Kept, KeptDamaged, Silent, Volunteered, Whole};
+        let states = [Confirmed, Confirmed, Whole, Checking, Kept, Volunteered, KeptDamaged, Silent];
         let mut copies = states.map(|state| PeerCopy::new(PeerId::random(), state));
-        let purposes = [Counting::Readable, Counting::Staying, Counting::Confirmed];
-        assert_eq!(purposes.map(|counting| count(&copies, counting)), [5, 4, 2]);
+        let purposes = [Counting::Available, Counting::Readable, Counting::Staying, Counting::Confirmed];
+        assert_eq!(purposes.map(|counting| count(&copies, counting)), [6, 5, 4, 2]);
 
         let daemon = Some(PeerId::random());
         copies[..3].iter_mut().for_each(|copy| copy.said.ipfs_peer_id = daemon);
 
-        assert_eq!(purposes.map(|counting| count(&copies, counting)), [3, 2, 1]);
+        assert_eq!(purposes.map(|counting| count(&copies, counting)), [4, 3, 2, 1]);
     }
 }

@@ -46,9 +46,7 @@ impl Watch {
         }
         let copies = copies::count(reports, Counting::Staying);
         let holds = |copy: &PeerCopy| copy.state.counts(Counting::Staying);
-        // A follower can leave a pin of every member to others.
-        let is_excused =
-            |copy: &PeerCopy| !copy.state.is_answer() || pin.is_everywhere() && copy.state == CopyState::Elsewhere;
+        let is_excused = |copy: &PeerCopy| !copy.state.is_answer() || pin.is_everywhere() && copy.state.is_optional();
         let is_complete = copies > 0 && reports.iter().all(|copy| holds(copy) || is_excused(copy));
         // A pin of every member is replicated when all have it, and stays so while one has it.
         let minimum = copies::needed(pin.options.replication_factor_min);
@@ -67,7 +65,7 @@ impl Watch {
         if let Some(failed) = reports.iter().find(has_failed).filter(|_| !self.is_failed) {
             (self.is_failed, self.failures) = (true, self.failures.wrapping_add(1));
             events.push(entry(EventKind::PinFailed, self.failures, Some(failed.peer), failed.said.error.clone()));
-        } else if self.is_failed && copies > 0 && reports.iter().all(holds) {
+        } else if self.is_failed && copies > 0 && reports.iter().all(|copy| holds(copy) || copy.state.is_optional()) {
             self.is_failed = false;
             events.push(entry(EventKind::PinRecovered, self.failures, None, String::new()));
         }

@@ -33,10 +33,8 @@ impl Copies {
     /// Takes the copies of the peers that should hold a version. If all members should, all must have it.
     #[must_use]
     pub fn of(pin: &Pin, copies: &[PeerCopy]) -> Self {
-        // A follower can leave a pin for every peer to others.
-        let is_holder = |state: &CopyState| {
-            *state != CopyState::Refuses && !(pin.is_everywhere() && *state == CopyState::Elsewhere)
-        };
+        let is_holder =
+            |state: &CopyState| *state != CopyState::Refuses && !(pin.is_everywhere() && state.is_optional());
         let mut holders = copies.iter().map(|copy| copy.state).filter(is_holder);
         let is_unfetched = |state| matches!(state, CopyState::Fetching | CopyState::Retrying(_) | CopyState::Failed(_));
         if copies::count(copies, Counting::Staying) >= copies::needed(pin.options.replication_factor_min)
@@ -47,6 +45,7 @@ impl Copies {
         // A peer that refuses to answer can have a copy.
         let is_known = copies.iter().all(|copy| copy.state.is_answer());
         let is_arriving = copies.iter().any(|copy| copy.said.progress.is_some_and(|got| got.blocks + got.bytes > 0));
+        let is_arriving = is_arriving || copies::count(copies, Counting::Available) > 0;
         if is_known && !is_arriving && holders.all(is_unfetched) { Self::Unfetched } else { Self::Partial }
     }
 }

@@ -2,10 +2,11 @@
 
 use super::versions::Versions;
 use super::{CALL_TIMEOUT, CALLS_AT_ONCE, Census, Question};
+use crate::placement::is_follower;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target, UnaryMethod};
 use cluster_component::tasks::blocking;
-use cluster_types::copies::{CopyState, PeerCopy, Reason};
+use cluster_types::copies::{CopyState, Counting, PeerCopy, Reason};
 use cluster_types::integrity::ConfirmRequest;
 use cluster_types::{Cid, Holding, PeerId, PinInfo, PinInfoShort};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -67,6 +68,7 @@ impl Census {
                 in_time(&*self.clock, limit, self.details(&rpc, peer, &cids)).await.ok_or(CopyState::Silent)??;
             details = Some(self.read_details(peer, infos, &mut versions));
         }
+        let are_unnamed = self.are_unnamed_at_follower(peer, &cids);
         let mut copies = match (question, details) {
             (Question::Confirm(occasion), _) => self.confirmations(peer, cids, &versions, occasion).await?,
             (_, Some(copies)) => copies,
@@ -75,7 +77,21 @@ impl Census {
         for (copy, versions) in copies.iter_mut().zip(versions) {
             copy.state = versions.translate(copy.state);
         }
+        for (copy, is_unnamed) in copies.iter_mut().zip(are_unnamed) {
+            if is_unnamed && copy.state.counts(Counting::Readable) && !copy.state.is_kept() {
+                copy.state = CopyState::Volunteered;
+            }
+        }
         Ok(copies)
+    }
+
+    /// Whether each pin lacks this peer in its allocations. Empty unless it is another peer, and a follower.
+    fn are_unnamed_at_follower(&self, peer: PeerId, cids: &[Cid]) -> Vec<bool> {
+        if peer == self.rpc.me() || !is_follower(&*self.monitor, &peer) {
+            return Vec::new();
+        }
+        let is_unnamed = |cid| !matches!(self.state.get(cid), Ok(Some(pin)) if pin.allocations.contains(&peer));
+        blocking(|| cids.iter().map(is_unnamed).collect())
     }
 
     /// Whether a peer that cannot name its requests has the same pins as this one. The reference gives each change a new time, which its

@@ -80,7 +80,7 @@ impl MainCluster {
         let facts = self.roster.facts_of_present().await?;
         let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
         let survey = self.census.quick_survey(&mut facts.up().copied().collect(), &cids).await;
-        let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Readable);
+        let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Available);
         let is_short =
             |shard: &&Pin| is_below_root(shard, root) || copies(shard) < needed(root.options.replication_factor_min);
         let short: Vec<&Pin> = shards.iter().filter(is_short).collect();

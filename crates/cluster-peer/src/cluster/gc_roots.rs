@@ -40,7 +40,7 @@ impl MainCluster {
         let lists = async move {
             self.wait_for_only_pinset().await?;
             if self.parts.tracker.is_limited() {
-                return self.roots_of_limited();
+                return self.roots_of_limited().await;
             }
             if self.can_have_unknown_uploads().await? {
                 return Err(ClusterError::NotReady(UNKNOWN_UPLOADS));
@@ -48,7 +48,7 @@ impl MainCluster {
             let begun = self.parts.clock.now().mono;
             // First, because the other lists must have the changes that these bring.
             let is_behind = self.can_lack_changes().await;
-            let sent = self.sent_roots().await?;
+            let uploads = self.uploads_to_keep().await?;
             let missing = self.roster.missing().await?;
             let unproven = self.unproven_except(self.parts.rpc.me()).await?;
             let removed = Arc::clone(&self).needed_without_pin(is_behind, unproven.first().copied());
@@ -62,7 +62,6 @@ impl MainCluster {
                 let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
                 Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
             });
-            let uploads = stream::iter([Ok(sent)]).chain(self.awaited_uploads());
             let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
             let this = Arc::clone(&self);
@@ -75,7 +74,6 @@ impl MainCluster {
             let unconfirmed = pins.and_then(move |page| {
                 Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements), Arc::clone(&unproven))
             });
-            // Uploads come first: by the time that one has lost its row, its pin is here.
             let lists =
                 uploads.chain(lacking).chain(former).chain(unconfirmed).chain(stream::once(removed).try_flatten());
             Ok::<_, ClusterError>(lists.chain(stream::once(end)).boxed())
@@ -83,8 +81,9 @@ impl MainCluster {
         stream::once(lists).try_flatten().boxed()
     }
 
-    /// Such a follower has no trash and takes no uploads of its own. Its tracker knows which pins it leaves to others.
-    fn roots_of_limited(self: Arc<Self>) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+    /// Such a follower has no trash, and only its tracker knows which pins it leaves to others.
+    async fn roots_of_limited(self: Arc<Self>) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        let uploads = self.uploads_to_keep().await?;
         let replacements = Arc::new(self.replacements()?);
         let this = Arc::clone(&self);
         let unconfirmed = move |mut pins: Vec<Pin>| {
@@ -98,7 +97,13 @@ impl MainCluster {
             }
         };
         let pins = Arc::clone(&self.state).list().err_into();
-        Ok(pins.and_then(unconfirmed).chain(stream::once(self.needed_without_pin(false, None)).try_flatten()).boxed())
+        let needed = stream::once(self.needed_without_pin(false, None)).try_flatten();
+        Ok(uploads.chain(pins.and_then(unconfirmed)).chain(needed).boxed())
+    }
+
+    /// Read them before the pinset: by the time that one has lost its row, its pin is here.
+    async fn uploads_to_keep(&self) -> Result<PageStream<Cid, ClusterError>, ClusterError> {
+        Ok(stream::iter([Ok(self.sent_roots().await?)]).chain(self.awaited_uploads()).boxed())
     }
 
     /// Waits until the copies that have counted `since` a time of the steady clock are on their disks. A power failure must not take them after a

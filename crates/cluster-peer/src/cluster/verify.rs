@@ -46,7 +46,7 @@ impl MainCluster {
         let lost = self.without_copy(pending.iter().filter_map(|report| report.cid).collect()).await?;
         for report in pending.iter_mut().filter(|report| report.cid.is_some_and(|cid| lost.contains(&cid))) {
             report.result = CheckResult::Missing;
-            report.error = "this peer is still fetching the content, and no peer has all of it".into();
+            report.error = "this peer is still fetching the content, and no member has all of it".into();
         }
         Ok(reports)
     }

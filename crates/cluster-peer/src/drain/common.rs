@@ -126,7 +126,7 @@ impl CommonPins {
         Ok(Vec::new())
     }
 
-    /// The members that stay. Followers can leave these pins to others, so they count only if there is nobody else.
+    /// The members that stay and are present. Peers that this one does not trust count only if the cluster has no others.
     async fn others(
         leaving: PeerId,
         drainer: Drainer<'_>,
@@ -135,8 +135,12 @@ impl CommonPins {
         let draining = drainer.roster.draining();
         let mut others = Vec::from_iter(drainer.roster.present().await?);
         others.retain(|peer| *peer != leaving && !draining.contains(peer) && !replaced.contains(peer));
-        let (voters, rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|peer| drainer.roster.is_voter(peer));
-        Ok(if voters.is_empty() { rest } else { voters })
+        let has_voters = drainer.roster.voters().await?.iter().any(|peer| *peer != leaving && !replaced.contains(peer));
+        others.retain(|peer| match has_voters {
+            true => drainer.roster.is_voter(peer),
+            false => !drainer.roster.is_follower(peer) && drainer.planner.is_allowed(peer),
+        });
+        Ok(others)
     }
 
     /// Pins that were added since are checked, too.
@@ -188,7 +192,11 @@ impl CommonPins {
         }
         if others.is_empty() {
             for cid in &held {
-                count_waiting(&mut waiting, "there is no other peer that could take them: add one", *cid);
+                count_waiting(
+                    &mut waiting,
+                    "there is no other peer that could take them: add one, or start one that is down",
+                    *cid,
+                );
             }
             return Ok(waiting);
         }
@@ -212,7 +220,7 @@ fn obstacle(copy: &PeerCopy) -> String {
         CopyState::Checking => "is checking its copies of them".into(),
         CopyState::Outdated => "has other versions of them: see `ipfs-cluster-ctl health`".into(),
         CopyState::Silent => "does not answer".into(),
-        CopyState::Elsewhere => "leaves them to other peers: add one".into(),
+        CopyState::Elsewhere | CopyState::Volunteered => "is a follower, and can give them up: add a member".into(),
         CopyState::Refuses => "refuses to report its pins: configure it to trust this peer".into(),
         _ if copy.is_shared => "uses the same IPFS daemon, and has not pinned them yet".into(),
         _ if copy.said.error.is_empty() => "is fetching them".into(),
@@ -226,9 +234,8 @@ async fn may_hold(connector: Option<&dyn IpfsConnector>, cid: &Cid, own: &PeerCo
     match own.state {
         // A client may have stored the blocks only here.
         CopyState::Whole | CopyState::Fetching | CopyState::Retrying(_) | CopyState::Damaged(_) => Ok(true),
-        CopyState::Kept | CopyState::KeptDamaged | CopyState::Outdated | CopyState::Silent | CopyState::Refuses => {
-            Ok(true)
-        }
+        CopyState::Kept | CopyState::KeptDamaged | CopyState::Outdated | CopyState::Volunteered => Ok(true),
+        CopyState::Silent | CopyState::Refuses => Ok(true),
         CopyState::Unknown(_) => {
             Err(format!("{} (start the daemon; if it is lost, stop its peer, and remove that)", own.said.error))
         }

@@ -211,8 +211,9 @@ impl Health {
         it.is_new &= surveyed.iter().all(|copy| copy.state != CopyState::KeptDamaged);
         if !(it.is_new && it.is_arriving) {
             let found = copies::count(surveyed.iter().chain(&it.holders), Counting::Readable);
-            let has_never_arrived = found == 0 && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;
-            copies.count_missing(&it, found, has_never_arrived);
+            let has_source = found > 0 || survey.count(&it.pin.cid, Counting::Available) > 0;
+            let has_never_arrived = !has_source && known::has_never_arrived(&*self.state, &it.pin, surveyed)?;
+            copies.count_missing(&it, found, has_source, has_never_arrived);
         }
         Ok(())
     }
@@ -243,17 +244,17 @@ impl Copies {
         }
     }
 
-    fn count_missing(&mut self, it: &Incomplete, found: usize, has_never_arrived: bool) {
+    fn count_missing(&mut self, it: &Incomplete, found: usize, has_source: bool, has_never_arrived: bool) {
         // If too few peers are up, the pin is counted already.
         if found < it.needed && it.possible >= it.needed {
             self.below.pins += 1;
             note_oldest(&mut self.below, &it.pin);
         }
         // All its peers are down, and a former holder keeps its copy for them.
-        if found > 0 && it.possible == 0 {
+        if has_source && it.possible == 0 {
             self.below.without_copy = self.below.without_copy.saturating_sub(1);
         }
-        if found == 0 && it.possible > 0 {
+        if !has_source && it.possible > 0 {
             self.lacks_part |= it.pin.kind.is_part();
             *match (it.is_new, has_never_arrived) {
                 (true, _) => &mut self.awaited,

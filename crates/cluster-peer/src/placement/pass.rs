@@ -45,7 +45,7 @@ impl<'a> Pass<'a> {
         let survey = self.planner.census.survey(&mut self.answering, &cids).await;
         let mut plans = Vec::with_capacity(pins.len());
         for pin in pins {
-            if self.needs_source && survey.count(&pin.cid, Counting::Readable) == 0 {
+            if self.needs_source && survey.count(&pin.cid, Counting::Available) == 0 {
                 continue;
             }
             let bytes = self.planner.size_of(&pin)?.max(copies::bytes(survey.of(&pin.cid)));
@@ -64,7 +64,7 @@ impl<'a> Pass<'a> {
 
     /// The errors of a peer that has just started do not count, unless a draining peer waits for the copy.
     fn held(&self, copies: &[PeerCopy]) -> BTreeMap<PeerId, Held> {
-        let is_complete = |copy: &PeerCopy| copy.state.counts(Counting::Readable);
+        let is_complete = |copy: &PeerCopy| copy.state.counts(Counting::Available);
         let is_awaited =
             copies.iter().any(|copy| is_complete(copy) && self.choice.facts.of(&copy.peer).fate == Fate::Drains);
         let held = |copy: &PeerCopy| {

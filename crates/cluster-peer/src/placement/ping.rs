@@ -1,5 +1,6 @@
 //! What a peer says about itself in its pings.
 
+use cluster_component::component::PeerMonitor;
 use cluster_types::{PeerId, PingNotes, PingValue};
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
@@ -44,6 +45,14 @@ impl Notes {
     pub(crate) fn with(self, value: &PingValue) -> String {
         serde_json::to_string(&Both { value: value.clone(), notes: self }).unwrap_or_default()
     }
+}
+
+/// Whether the last ping of a peer says that it is a follower.
+pub(crate) fn is_follower(monitor: &dyn PeerMonitor, peer: &PeerId) -> bool {
+    // The first test spares most pings the parsing.
+    monitor
+        .latest_for("ping", peer)
+        .is_some_and(|ping| ping.value.contains("follower") && Notes::of(&ping.value).follower)
 }
 
 /// A ping that was read.

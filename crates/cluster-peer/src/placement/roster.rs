@@ -1,7 +1,7 @@
 //! The members of the cluster: who is present, who is missing and since when. With crdt, the consensus knows only the
 //! peers that send pings, so each peer stores the members that it has seen until they are removed.
 
-use super::ping::Heard;
+use super::ping::{Heard, is_follower};
 use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::component::{Consensus, Leadership, PeerMonitor, StateRead};
 use cluster_component::config::Live;
@@ -269,9 +269,7 @@ impl Roster {
 
     /// Whether the last ping of a peer says that it is a follower.
     pub(crate) fn is_follower(&self, peer: &PeerId) -> bool {
-        // The first test spares most pings the parsing.
-        let is_follower = |text: String| text.contains("follower") && Heard::of(text).notes.follower;
-        self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
+        is_follower(&*self.monitor, peer)
     }
 
     /// Whether a member can have acknowledged changes in an open batch, where no other sees them: one of the reference, present or

@@ -97,7 +97,8 @@ impl CatchingUp {
             let bytes = tally.size(&pin.cid);
             let is_here = copies.iter().any(|copy| copy.peer == me && copy.state.counts(Counting::Staying));
             unmeasured.extend((bytes.is_none() && (is_here || pin.kind == PinType::Meta)).then_some(pin.cid));
-            if copies::count(copies, Counting::Readable) > 0 || known::is_assumed(&*cluster.state, &pin, Some(since))? {
+            if copies::count(copies, Counting::Available) > 0 || known::is_assumed(&*cluster.state, &pin, Some(since))?
+            {
                 found.push((pin, Complete { bytes }));
             }
         }

@@ -3,9 +3,9 @@
 use super::cluster::{Cluster, cid, copies};
 use super::folders::folder_of;
 use super::peer::{Setup, name_of, setup};
-use cluster_component::component::{GcRoots, Members as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies, GcRoots, Members as _, Pins as _, Reports as _};
 use cluster_types::health::Condition;
-use cluster_types::{Pin, PinOptions, TrackerStatus};
+use cluster_types::{DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
 
 /// Peer 0 is that follower. Nobody trusts it.
@@ -104,4 +104,50 @@ fn a_follower_keeps_the_blocks_that_a_pin_without_a_copy_reaches_through_a_membe
     cluster.run(900);
 
     assert_eq!(kept(), Ok(vec![]));
+}
+
+/// Only the follower can fetch the pin for every peer, which was added at peer 1.
+fn with_volunteered_copy() -> Cluster {
+    let cluster = with_members(2);
+    cluster.peers[2].daemon.world().unpinnable.insert(cid(1), "no space".into());
+    cluster.pin(1, 1);
+    cluster.run(60);
+    assert!(has_at_follower(&cluster, 1));
+    cluster
+}
+
+#[test]
+fn the_copy_of_a_follower_ends_no_removal_while_the_other_member_is_drained_or_down() {
+    for is_down in [false, true] {
+        let mut cluster = with_volunteered_copy();
+        if is_down {
+            cluster.crash(2);
+        } else {
+            cluster.ask(2, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("begun");
+        }
+        cluster.run(120);
+
+        cluster.ask(1, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("begun");
+        cluster.run(300);
+
+        let progress = cluster.ask(1, |c| async move { c.drain(None).await }).expect("an answer");
+        assert!(progress.waiting.iter().any(|waiting| waiting.example == cid(1)), "{progress:?}");
+    }
+}
+
+#[test]
+fn a_pin_that_only_a_follower_has_taken_lacks_a_copy_and_is_not_lost() {
+    let cluster = with_volunteered_copy();
+    let mut daemon = cluster.peers[1].daemon.world();
+    daemon.pins.remove(&cid(1));
+    daemon.unpinnable.insert(cid(1), "no space".into());
+    drop(daemon);
+    cluster.peers[1].daemon.report(cluster_component::component::Damage::Unknown);
+    cluster.run(120);
+
+    let health = cluster.ask(1, |c| c.health()).expect("a report");
+    let without_copy = cluster.ask(1, |c| Copies::pins_without_copy(c).try_concat()).expect("a list");
+
+    assert_eq!((health.status, health.below_minimum.pins), (Condition::Degraded, 1));
+    assert_eq!(Vec::from_iter(without_copy.iter().map(|pin| pin.cid)), [cid(1)]);
 }
