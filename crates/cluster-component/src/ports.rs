@@ -139,6 +139,8 @@ pub struct PeerNotes {
     pub has_users: bool,
     /// The members that it trusts by its records.
     pub members: BTreeSet<PeerId>,
+    /// The peers whose trust has ended for good.
+    pub removed: BTreeSet<PeerId>,
 }
 
 /// The connections of this peer.

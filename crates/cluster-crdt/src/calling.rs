@@ -43,7 +43,7 @@ impl Caller {
             let is_trusted = self.trust.read().includes(&peer);
             let reply = match is_trusted {
                 true => self.call(peer, space, &request, &orders).await,
-                false => Err(RpcError::new(RpcErrorKind::Unauthorized, "it is not trusted any more")),
+                false => Err(distrusted()),
             };
             match &reply {
                 Err(error) if error.kind == RpcErrorKind::Failed && complaint.lock().may_log() => {
@@ -73,6 +73,10 @@ impl Caller {
             Space::Records => in_time(&*self.clock, REPLY_MAX, self.rpc.call::<Consensus::Message>(to, message)).await,
         };
         let reply = reply.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "no reply in time"))??;
+        self.shared.wait_to_take_changes().await;
+        if self.trust.read().recorded.ended.contains(&peer) {
+            return Err(distrusted());
+        }
         let mut reply = Reply::decode(reply).map_err(|error| RpcError::new(RpcErrorKind::Failed, error.to_string()))?;
         let is_follower = reply.report.as_ref().is_some_and(|report| report.is_follower);
         if let Some(report) = reply.report.take().filter(|_| reply.cluster_name.as_ref() == Some(&self.cluster_name)) {
@@ -83,6 +87,10 @@ impl Caller {
         }
         Ok(reply)
     }
+}
+
+fn distrusted() -> RpcError {
+    RpcError::new(RpcErrorKind::Unauthorized, "it is not trusted any more")
 }
 
 /// Reads the message of a call. `None` if it is no request of this consensus.

@@ -293,11 +293,13 @@ impl CrdtConsensus {
             let (mut messages, inbound) = (pubsub.subscribe(&topic, Arc::clone(&accepts)), orders.clone());
             tasks.spawn_until_stopped("crdt-announce", Arc::clone(own).keep_publishing(pubsub, topic, clock));
             let trust = Arc::clone(&self.trust);
+            let shared = Arc::clone(&self.shared);
             tasks.spawn_until_stopped("crdt-inbound", async move {
                 let mut complaint = Rarely::default();
+                shared.wait_to_take_changes().await;
                 while let Some(message) = messages.next().await {
                     match read(message.from, &message.data) {
-                        _ if message.from == me => {}
+                        _ if message.from == me || !trust.read().includes(&message.from) => {}
                         Some(Event::Announced(_, it)) if it.is_follower && !trust.read().takes_from_followers() => {}
                         // If the queue is full, this is dropped: it is announced again later.
                         Some(event) => drop(inbound.try_send(Order::event(event))),
@@ -515,6 +517,10 @@ impl Consensus for CrdtConsensus {
 
     fn set_recorded_trust(&self, trust: RecordedTrust) {
         self.trust.write().recorded = trust;
+    }
+
+    fn hold_changes(&self, holds: bool) {
+        self.shared.holds_changes.send_replace(holds);
     }
 
     fn set_has_records(&self, has_records: bool) {

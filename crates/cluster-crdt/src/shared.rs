@@ -23,11 +23,18 @@ pub(crate) struct Shared {
     pub(crate) history: Mutex<HistoryInfo>,
     /// Why the replica has stopped for good.
     pub(crate) halted: watch::Sender<Option<String>>,
+    /// Whether the changes of other peers must wait, because it is not known yet who is still trusted.
+    pub(crate) holds_changes: watch::Sender<bool>,
     emptied: Mutex<BTreeSet<Table>>,
     has_emptied: Notify,
 }
 
 impl Shared {
+    /// Check the trust of their sender after this.
+    pub(crate) async fn wait_to_take_changes(&self) {
+        let _it_has_the_sender = self.holds_changes.subscribe().wait_for(|holds| !holds).await.map(drop);
+    }
+
     pub(crate) fn set_history(&self, history: HistoryInfo) {
         let first = history.waits_for.first().map(|wait| wait.peer);
         match (std::mem::replace(&mut *self.history.lock(), history).waits_for.is_empty(), first) {

@@ -133,7 +133,13 @@ impl Inviter {
             Ok(true) => {
                 let standing = self.rpc.call::<Accounts::StandingOf>(Target::Local, peer).await;
                 let has_users = standing.map_err(|error| Refused(error.message))?.has_users;
-                Ok(Membership { has_users: has_users || self.membership.has_users, ..self.membership.clone() })
+                let removed = self.rpc.call::<Accounts::RemovedPeers>(Target::Local, ()).await;
+                let removed =
+                    Vec::from_iter(removed.map_err(|error| Refused(error.message))?.iter().map(PeerId::to_string));
+                let mut membership = self.membership.clone();
+                membership.has_users |= has_users;
+                membership.trusted_peers.retain(|peer| !removed.contains(peer));
+                Ok(membership)
             }
             Ok(false) => Err(Unanswered(NOT_OPEN.into())),
             Err(error) => Err(Refused(error.message)),

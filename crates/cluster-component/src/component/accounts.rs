@@ -47,6 +47,14 @@ pub trait Accounts: Send + Sync + 'static {
         Ok(false)
     }
 
+    /// The peers whose trust has ended for good. By default there are none.
+    ///
+    /// # Errors
+    /// When the records cannot be read.
+    fn removed_peers(&self) -> Result<Vec<PeerId>, ClusterError> {
+        Ok(Vec::new())
+    }
+
     /// Waits a moment for the changes that the connected members have acknowledged.
     async fn await_changes(&self);
 

@@ -195,6 +195,9 @@ pub trait Consensus: Component {
     /// Takes the trust that the records of the cluster have. By default it does nothing: all members are trusted.
     fn set_recorded_trust(&self, _trust: cluster_types::admission::RecordedTrust) {}
 
+    /// Makes this peer take no changes of others, or take them again. By default this does nothing: a leader knows the members.
+    fn hold_changes(&self, _holds: bool) {}
+
     /// Whether that trust is all that this peer can know. Until then it takes no changes from followers. By default this does nothing.
     fn set_has_records(&self, _has_records: bool) {}
 

@@ -470,6 +470,9 @@ rpc_table! {
         // Open, because such a peer can have lost its trust too.
         /// Whether this peer knows that the cluster has users, without having them.
         Open unary LacksUsers (()) -> bool = |c, ()| async move { c.accounts.lacks_users() };
+        // Open, because the member that is asked can have missed the invitation of the caller.
+        /// The peers whose trust has ended for good.
+        Open unary RemovedPeers (()) -> Vec<PeerId> = |c, ()| async move { c.accounts.removed_peers() };
         /// What this peer knows of the sizes of CIDs.
         Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts.sizes(cids);
         /// What each user has pinned.

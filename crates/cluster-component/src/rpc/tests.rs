@@ -64,6 +64,7 @@ fn method_policies_match_the_reference() {
         "Cluster.PinVersions",
         "Accounts.StandingOf",
         "Accounts.LacksUsers",
+        "Accounts.RemovedPeers",
         "Consensus.PublicMessage",
     ];
     let trusted = [

@@ -20,6 +20,9 @@ pub const HAS_USERS_LINE: &str = "# has-users";
 /// What the line with the ID of a member begins with.
 const MEMBER: &str = "# member ";
 
+/// The same for a peer whose trust has ended.
+const REMOVED: &str = "# removed ";
+
 /// The file, which follows the address book and the notes while the peer runs.
 pub(crate) struct Peerstore {
     path: Option<PathBuf>,
@@ -107,9 +110,11 @@ fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<PeerNotes> {
             ),
         }
     }
+    let peers = |start| lines().filter_map(|line| line.strip_prefix(start)?.parse().ok()).collect();
     Ok(PeerNotes {
         has_users: lines().any(|line| line == HAS_USERS_LINE),
-        members: lines().filter_map(|line| line.strip_prefix(MEMBER)?.parse().ok()).collect(),
+        members: peers(MEMBER),
+        removed: peers(REMOVED),
     })
 }
 
@@ -123,6 +128,7 @@ fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)], notes: &PeerNotes) -> 
         worth_keeping(addresses).map(move |address| format!("{}\n", address.clone().with(Protocol::P2p(*peer))))
     });
     let mut last = String::from_iter(notes.members.iter().map(|member| format!("{MEMBER}{member}\n")));
+    last.extend(notes.removed.iter().map(|peer| format!("{REMOVED}{peer}\n")));
     last.extend(notes.has_users.then(|| format!("{HAS_USERS_LINE}\n")));
     let mut text = String::new();
     for line in lines {
@@ -176,7 +182,9 @@ mod tests {
         let peerstore = open();
         let members = std::collections::BTreeSet::from([PeerId::random(), PeerId::random()]);
 
-        for changed in [PeerNotes { has_users: true, members }, PeerNotes::default()] {
+        for changed in
+            [PeerNotes { has_users: true, members, removed: [PeerId::random()].into() }, PeerNotes::default()]
+        {
             peerstore.change_notes(&|notes| notes.clone_from(&changed));
             assert_eq!(open().notes(), changed);
         }

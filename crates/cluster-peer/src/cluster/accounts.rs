@@ -97,6 +97,10 @@ impl Accounts for MainCluster {
         blocking(|| self.parts.network.change_notes(&|notes| notes.has_users = true));
     }
 
+    fn removed_peers(&self) -> Result<Vec<PeerId>, ClusterError> {
+        Ok(self.recorded_trust()?.ended.into_iter().collect())
+    }
+
     fn lacks_users(&self) -> Result<bool, ClusterError> {
         Ok(self.parts.network.notes().has_users
             && (self.config.follower_mode || blocking(|| self.state.record(HAS_USERS))?.is_none()))

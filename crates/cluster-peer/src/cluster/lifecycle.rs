@@ -25,6 +25,7 @@ impl Component for MainCluster {
         if let Err(error) = self.begin_to_await_pinset() {
             tracing::warn!(%error, "cannot note that this peer waits for its first pinset");
         }
+        self.start_taking_changes(tasks);
         tasks.spawn_until_stopped("cluster-standing", Arc::clone(&self).watch_standing());
         tasks.spawn_until_stopped("cluster-pinset", Arc::clone(&self).await_pinset());
         self.expect_metrics();

@@ -43,6 +43,7 @@ mod pin;
 mod presence;
 mod purged_parts;
 mod readiness;
+mod removed_peers;
 mod replacing;
 mod requests;
 mod restore;
@@ -181,6 +182,8 @@ pub struct MainCluster {
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// The peers that this one has joined without a pinset, until they have said whether they lack users.
     unasked: Mutex<BTreeSet<PeerId>>,
+    /// The peers whose trust has ended by the word of other members at the start.
+    said_removed: Mutex<BTreeSet<PeerId>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Held during a purge.
@@ -239,6 +242,8 @@ impl MainCluster {
     /// Creates the component. It does nothing until it is started.
     #[must_use]
     pub fn new(config: ClusterConfig, parts: Parts) -> Self {
+        // The consensus starts first. See `removed_peers`.
+        parts.consensus.hold_changes(true);
         let state = parts.consensus.state();
         let (ready, _) = watch::channel(false);
         let (removed, _) = watch::channel(false);
@@ -281,6 +286,7 @@ impl MainCluster {
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             unasked: Mutex::default(),
+            said_removed: Mutex::default(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),
             daemon_answers: AtomicBool::new(false),

@@ -365,6 +365,13 @@ impl MainCluster {
         join_all(contacts.iter().take(ASKED_MAX).map(connect)).await;
     }
 
+    /// Dials a member if the operator has named its address.
+    pub(super) async fn connect_contact(&self, member: PeerId) {
+        let mut addresses = self.contacts.lock().clone();
+        addresses.retain(|address| address.iter().last() == Some(Protocol::P2p(member)));
+        join_all(addresses.iter().map(|address| self.parts.network.connect(address))).await;
+    }
+
     /// Some of the trusted and the awaited peers, those with a connection first, and followers last.
     pub(super) fn known_members(&self) -> Vec<PeerId> {
         let Parts { network, consensus, rpc, .. } = &self.parts;

@@ -120,6 +120,7 @@ impl MainCluster {
             self.parts.consensus.set_recorded_trust(trust.clone());
             self.parts.network.change_notes(&|notes| {
                 notes.members.extend(&trust.given);
+                notes.removed.extend(trust.ended.iter().filter(|peer| **peer != self.parts.rpc.me()));
                 notes.members.retain(|peer| *peer != self.parts.rpc.me() && !trust.ended.contains(peer));
             });
             if !self.config.follower_mode && self.parts.settings.load(self.state.records(Settings::PREFIX)?) {

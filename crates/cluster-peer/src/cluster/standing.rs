@@ -36,7 +36,7 @@ const LOST_TRUST: &str = "this peer has lost the records by which it trusts the 
 const REFUSING: StoredValue<Vec<String>> = StoredValue::new(Table::Peer, b"untrusted-by");
 
 /// A member that does not answer in this time counts as down.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long a peer that has started waits for a leader.
 const LED_WITHIN: Duration = Duration::from_secs(5);

@@ -204,6 +204,31 @@ fn a_peer_that_has_found_a_cluster_with_users_is_closed_until_that_trusts_it() {
 }
 
 #[test]
+fn a_member_that_has_missed_a_removal_takes_nothing_from_that_peer_if_it_starts_next_to_another() {
+    for seed in 0..10 {
+        let mut cluster = strict(seed);
+        assert!(admits(&cluster, 0, invite(&cluster, 0), 2));
+        cluster.run(120);
+        cluster.crash(2);
+        cluster.net.partition(&[&[name_of(0)], &[name_of(1)]]);
+        cluster.run(120);
+        cluster.ask(1, |c| async move { c.peer_remove(name_of(0)).await }).expect("removed");
+        cluster.pin(0, 1);
+        let record = || vec![("eve".into(), Some(vec![1]))];
+        cluster.ask(0, move |c| async move { c.edit_records(record()).await }).expect("logged");
+
+        cluster.net.heal();
+        cluster.change(2, Peer::start);
+        cluster.run(300);
+
+        for at in [1, 2] {
+            let records = cluster.ask(at, |c| async move { c.records("eve".into()).await }).expect("read");
+            assert_eq!((cluster.stored(at, 1), records.len()), (None, 0), "seed {seed}, peer {at}");
+        }
+    }
+}
+
+#[test]
 fn a_follower_passes_on_no_change_of_a_removed_peer() {
     let trusting = |number| Setup { trusted: vec![name_of(number).to_string()], ..setup(-1, -1) };
     let cluster = Cluster::from_seed(1, vec![trusting(0), trusting(0), Setup { follows: true, ..trusting(0) }]);
