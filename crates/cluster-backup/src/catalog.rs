@@ -58,6 +58,8 @@ pub(crate) enum Purpose {
     Backup,
     /// Unreliable packs come last, with the blocks that they can still have.
     Read,
+    /// The same, and the blocks of cut and missing packs that their indexes can rebuild.
+    Restore,
 }
 
 impl Catalog {
@@ -93,19 +95,33 @@ impl Catalog {
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
-            let (mut index, is_whole) = index_of(job, &name, listed.size).await?;
+            let is_damaged = retired.get(&name).is_some_and(retired::is_for_damage);
+            let (mut index, is_whole) = index_of(job, &name, listed.size, is_damaged).await?;
             let mut size = listed.size;
             if is_whole {
                 let remains = job.bucket.remains(&pack::path(&name), size, index.content_bytes()).await;
                 let left;
                 (size, left) = job.unless_damaged(remains).await?.unwrap_or((size, size));
-                index.entries.retain(|entry| entry.range().end <= left);
+                let is_rebuilt = |entry: &Entry| purpose == Purpose::Restore && entry.rebuilt().is_some();
+                index.entries.retain(|entry| entry.range().end <= left || is_rebuilt(entry));
             } else if index.entries.is_empty() {
                 catalog.unknown_pack = Some(pack::path(&name));
             }
             catalog.add_listed(name, Listed { size, ..listed }, true, &index.entries)?;
         }
+        if purpose == Purpose::Restore {
+            catalog.add_missing(job).await?;
+        }
         Ok(catalog)
+    }
+
+    async fn add_missing(&self, job: &Job) -> Result<()> {
+        for name in pack::list_with_missing(&job.bucket).await?.1 {
+            let mut entries = read_index(job, &name).await?.unwrap_or_default().entries;
+            entries.retain(|entry| entry.rebuilt().is_some());
+            self.add_listed(name, Listed { size: 0, modified: Timestamp::ZERO }, true, &entries)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn add_listed(
@@ -227,7 +243,7 @@ fn key_of_copy(cid: &Cid, copy: u8) -> Vec<u8> {
 }
 
 /// The blocks that a pack should have, by its index or else by its own bytes, and whether these are all.
-pub(crate) async fn index_of(job: &Job, name: &str, size: u64) -> Result<(Index, bool)> {
+pub(crate) async fn index_of(job: &Job, name: &str, size: u64, is_damaged: bool) -> Result<(Index, bool)> {
     let scan = async || {
         let plain = job.unless_damaged(job.bucket.read(&pack::path(name)).await).await?.flatten();
         Ok::<_, Error>(pack::scan(&plain.unwrap_or_default().bytes))
@@ -236,7 +252,7 @@ pub(crate) async fn index_of(job: &Job, name: &str, size: u64) -> Result<(Index,
         let (entries, damage) = scan().await?;
         return Ok((Index { entries, stored_bytes: None }, damage.is_none()));
     };
-    if !job.bucket.fits(size, index.content_bytes()) {
+    if is_damaged || !job.bucket.fits(size, index.content_bytes()) {
         index.relocate(&scan().await?.0);
     }
     Ok((index, true))

@@ -265,10 +265,7 @@ pub(crate) async fn check_pack(job: &Job, name: &str) -> Result<(Vec<Entry>, boo
         return Ok((found, true));
     };
     job.object_damaged(pack::path(name), format!("is damaged: {damage}")).await;
-    // As for a restore.
-    if let Some(index) = index.as_mut().filter(|index| index.content_bytes() != plain.bytes.len() as u64) {
-        index.relocate(&found);
-    }
+    index.iter_mut().for_each(|index| index.relocate(&found));
     let mut good = index.map_or(found, |index| index.entries);
     good.retain(|entry| entry.checked_data(&plain.bytes, 0).is_some());
     Ok((good, false))

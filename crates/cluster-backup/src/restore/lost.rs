@@ -33,7 +33,7 @@ pub(crate) async fn run(
         return Err(Error::Invalid("there is no backup (check backup.location)".into()));
     }
     job.accept();
-    let catalog = Catalog::load(job, Purpose::Read).await?;
+    let catalog = Catalog::load(job, Purpose::Restore).await?;
     let restorer = Restorer {
         job,
         rpc,

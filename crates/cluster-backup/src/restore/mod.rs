@@ -147,7 +147,7 @@ async fn restore_pins(
     order: &RestoreOrder,
 ) -> Result<Met> {
     let has_skipped = &Cell::new(false);
-    let catalog = Catalog::load(job, Purpose::Read).await?;
+    let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
     let versions = Versions::of_backup(job, backup).await?;
     let restorer = Restorer {

@@ -591,3 +591,13 @@ async fn a_pack_that_has_lost_bytes_of_its_header_costs_no_block() {
     assert_eq!(world.try_read_back().await, Ok(1));
     assert_eq!(world.verify().await, (vec![name], vec![Complete]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_check_finds_the_blocks_of_a_pack_whose_bytes_have_shifted() {
+    let world = backed_up().await;
+    let name = world.names(pack::FOLDER).await.remove(0);
+    world.change(&name, |bytes| bytes[10..].rotate_left(10)).await;
+
+    assert_eq!(world.verify().await, (vec![name], vec![Complete]));
+    assert_eq!(world.try_read_back().await, Ok(1));
+}

@@ -400,6 +400,21 @@ fn proc_a_damaged_node_of_a_shard_is_rebuilt_from_the_index() {
 }
 
 #[test]
+fn proc_the_index_of_a_missing_or_empty_pack_gives_back_the_shards() {
+    for is_missing in [true, false] {
+        let (folder, _) = with_damaged(&[]);
+        for pack in fs::read_dir(folder.path().join("packs")).expect("listed").map(|it| it.expect("listed").path()) {
+            if is_missing { fs::remove_file(pack) } else { fs::write(pack, "") }.expect("damaged");
+        }
+        let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+
+        new.ctl(3, "backup restore");
+
+        assert!(new.ctl(0, "pin ls --filter meta-pin").contains("file"), "{is_missing}");
+    }
+}
+
+#[test]
 fn proc_sharded_content_whose_shard_or_list_is_lost_with_the_index_is_restored_as_a_whole() {
     for (kind, cause) in [("shard-pin", "a shard of it is damaged"), ("clusterdag-pin", "the list of its shards")] {
         let (folder, files) = with_damaged(&[kind]);
