@@ -10,5 +10,6 @@ pub mod feed;
 pub mod monitor;
 pub mod pinset;
 pub mod purge;
+pub mod removals;
 pub mod search;
 pub mod tracker;

@@ -16,7 +16,7 @@ mod mdns;
 mod options;
 mod pubsub;
 
-pub use addresses::HAS_USERS_LINE;
+pub use addresses::{HAS_USERS_LINE, REMOVED_LINE};
 pub use api_host::{ApiHost, ApiHostOptions};
 #[cfg(any(test, fuzzing))]
 pub use exchange::bulk::fuzzing;

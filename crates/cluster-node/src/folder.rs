@@ -93,6 +93,17 @@ impl Folder {
         write_file(&path, &String::from_iter([first.as_str()].into_iter().chain(others).flat_map(|line| [line, "\n"])))
     }
 
+    /// Removes the notes about removed peers from the file of peer addresses.
+    ///
+    /// # Errors
+    /// When a system call fails.
+    pub fn forget_removed_peers(&self, file: &str) -> io::Result<()> {
+        let path = self.peerstore(file);
+        let text = read_text_file(&path).unwrap_or_default();
+        let others = text.lines().filter(|line| !line.trim().starts_with(cluster_net::REMOVED_LINE));
+        write_file(&path, &String::from_iter(others.flat_map(|line| [line, "\n"])))
+    }
+
     /// Replaces the peers in the file of peer addresses. Returns the path of the file.
     ///
     /// # Errors

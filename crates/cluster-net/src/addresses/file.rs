@@ -20,8 +20,8 @@ pub const HAS_USERS_LINE: &str = "# has-users";
 /// What the line with the ID of a member begins with.
 const MEMBER: &str = "# member ";
 
-/// The same for a peer whose trust has ended.
-const REMOVED: &str = "# removed ";
+/// What the line with the ID of a peer begins with whose trust has ended.
+pub const REMOVED_LINE: &str = "# removed ";
 
 /// The file, which follows the address book and the notes while the peer runs.
 pub(crate) struct Peerstore {
@@ -114,7 +114,7 @@ fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<PeerNotes> {
     Ok(PeerNotes {
         has_users: lines().any(|line| line == HAS_USERS_LINE),
         members: peers(MEMBER),
-        removed: peers(REMOVED),
+        removed: peers(REMOVED_LINE),
     })
 }
 
@@ -128,7 +128,7 @@ fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)], notes: &PeerNotes) -> 
         worth_keeping(addresses).map(move |address| format!("{}\n", address.clone().with(Protocol::P2p(*peer))))
     });
     let mut last = String::from_iter(notes.members.iter().map(|member| format!("{MEMBER}{member}\n")));
-    last.extend(notes.removed.iter().map(|peer| format!("{REMOVED}{peer}\n")));
+    last.extend(notes.removed.iter().map(|peer| format!("{REMOVED_LINE}{peer}\n")));
     last.extend(notes.has_users.then(|| format!("{HAS_USERS_LINE}\n")));
     let mut text = String::new();
     for line in lines {

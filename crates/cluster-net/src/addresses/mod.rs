@@ -10,8 +10,8 @@ pub(crate) use announce::Announce;
 pub(crate) use behaviour::{Behaviour, Reached};
 pub(crate) use book::{Book, Lasting};
 pub(crate) use cluster_transport::{Kind, is_named, is_relayed, is_supported, kind, split};
-pub use file::HAS_USERS_LINE;
 pub(crate) use file::Peerstore;
+pub use file::{HAS_USERS_LINE, REMOVED_LINE};
 pub(crate) use observed::Observed;
 
 use libp2p::Multiaddr;

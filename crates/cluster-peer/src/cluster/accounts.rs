@@ -98,7 +98,7 @@ impl Accounts for MainCluster {
     }
 
     fn removed_peers(&self) -> Result<Vec<PeerId>, ClusterError> {
-        Ok(self.recorded_trust()?.ended.into_iter().collect())
+        Ok(Vec::from_iter(&self.recorded_trust()?.ended | &self.parts.network.notes().removed))
     }
 
     fn lacks_users(&self) -> Result<bool, ClusterError> {

@@ -423,6 +423,7 @@ impl Reports for MainCluster {
         let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
         let mut problems =
             self.health.own_problems(self.pin_log.check_trusted().and_then(|()| self.check_ready()), &workers).await;
+        problems.extend(self.removal_conflict());
         problems.extend(self.pinset_problem());
         problems.extend(self.replaced_problem().await);
         Ok(problems)

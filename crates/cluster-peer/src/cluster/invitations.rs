@@ -74,12 +74,8 @@ impl Invitations for MainCluster {
 }
 
 impl MainCluster {
-    /// Includes the removals whose records this peer has lost, or has yet to receive.
     pub(super) fn recorded_trust(&self) -> Result<RecordedTrust, ClusterError> {
-        let mut trust = RecordedTrust::of(&blocking(|| self.state.records(RecordedTrust::PREFIX))?);
-        trust.ended.extend(self.parts.network.notes().removed);
-        trust.ended.extend(self.said_removed.lock().iter());
-        Ok(trust)
+        Ok(RecordedTrust::of(&blocking(|| self.state.records(RecordedTrust::PREFIX))?))
     }
 
     /// The [proof](cluster_types::admission::Standing::proof) that a member gives to a peer.

@@ -183,7 +183,7 @@ pub struct MainCluster {
     /// The peers that this one has joined without a pinset, until they have said whether they lack users.
     unasked: Mutex<BTreeSet<PeerId>>,
     /// The peers whose trust has ended by the word of other members at the start.
-    said_removed: Mutex<BTreeSet<PeerId>>,
+    said_removed: OnceLock<Result<BTreeSet<PeerId>, cluster_core::removals::Conflict>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Held during a purge.
@@ -286,7 +286,7 @@ impl MainCluster {
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             unasked: Mutex::default(),
-            said_removed: Mutex::default(),
+            said_removed: OnceLock::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),
             daemon_answers: AtomicBool::new(false),

@@ -4,42 +4,74 @@
 use super::MainCluster;
 use super::standing::ANSWERED_WITHIN;
 use cluster_component::component::Leadership;
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Accounts, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_core::removals::{Conflict, removed};
 use cluster_types::PeerId;
+use cluster_types::admission::RecordedTrust;
+use cluster_types::problem::{Problem, ProblemKind};
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl MainCluster {
-    /// Lets the consensus take changes: at once, unless the cluster can have trust that ends, which is that of invitations.
+    /// Lets the consensus take changes, once the members have answered.
     pub(super) fn start_taking_changes(self: &Arc<Self>, tasks: &TaskScope) {
-        let has_invitations = || self.recorded_trust().is_ok_and(|trust| !trust.given.is_empty());
-        let asks = self.parts.consensus.leadership() == Leadership::EveryPeer
-            && !self.config.follower_mode
-            && (has_invitations() || self.awaits_first_pinset());
-        if !asks {
+        if self.parts.consensus.leadership() != Leadership::EveryPeer || self.config.follower_mode {
             return self.parts.consensus.hold_changes(false);
         }
         let this = Arc::clone(self);
         tasks.spawn_until_stopped("cluster-removed", async move {
-            join_all(this.known_members().into_iter().map(|peer| this.ask_for_removed(peer))).await;
+            let members = this.trusted(this.known_members().into_iter().collect());
+            let answers = join_all(members.into_iter().map(|peer| this.ask_for_removed(peer))).await;
+            let _first_start = this.said_removed.set(removed(&answers.into_iter().flatten().collect()));
+            if let Some(conflict) = this.removal_conflict() {
+                return tracing::error!("{}", conflict.text);
+            }
             let _its_worker_reports_it = this.load_settings();
             this.parts.consensus.hold_changes(false);
         });
     }
 
-    async fn ask_for_removed(&self, member: PeerId) {
-        let rpc = self.parts.rpc.patient();
-        if !self.parts.consensus.trusts(&member) {
-            return;
+    /// The removed peers whose records this one can have lost, or have yet to receive.
+    pub(super) fn removed_without_record(&self) -> BTreeSet<PeerId> {
+        let mut peers = self.parts.network.notes().removed;
+        peers.extend(self.said_removed.get().into_iter().flatten().flatten());
+        peers.remove(&self.parts.rpc.me());
+        peers
+    }
+
+    pub(super) fn removal_conflict(&self) -> Option<Problem> {
+        let Conflict(one, other) = self.said_removed.get()?.as_ref().err()?;
+        let text = format!(
+            "{} and {} have removed each other, so this peer takes no changes, and admits no user of the cluster: stop the one that \
+             must stay removed, and restart this peer",
+            self.roster.title(one),
+            self.roster.title(other)
+        );
+        Some(Problem::new(ProblemKind::NotReady, text))
+    }
+
+    /// Writes the records again that all members have lost, as in an import. One that had missed the removal learns of it then.
+    pub(super) async fn record_noted_removals(&self) -> Result<(), ClusterError> {
+        let noted = self.parts.network.notes().removed;
+        if noted.is_empty() || self.lacks_pinset() || self.pin_log.check_writable().is_err() {
+            return Ok(());
         }
+        let lost = &noted - &self.recorded_trust()?.ended;
+        if lost.is_empty() {
+            return Ok(());
+        }
+        self.pin_log.log_records(lost.into_iter().map(RecordedTrust::end).collect()).await
+    }
+
+    async fn ask_for_removed(&self, member: PeerId) -> Option<(PeerId, Vec<PeerId>)> {
         let asking = async {
             self.connect_contact(member).await;
-            rpc.call::<Accounts::RemovedPeers>(Target::Peer(member), ()).await
+            self.parts.rpc.patient().call::<Accounts::RemovedPeers>(Target::Peer(member), ()).await
         };
-        if let Some(Ok(removed)) = in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await {
-            self.said_removed.lock().extend(removed.into_iter().filter(|peer| *peer != rpc.me()));
-        }
+        Some((member, in_time(&*self.parts.clock, ANSWERED_WITHIN, asking).await?.ok()?))
     }
 }

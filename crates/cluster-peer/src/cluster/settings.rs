@@ -11,6 +11,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
+use cluster_types::admission::RecordedTrust;
 use cluster_types::denylist::{Denylist, DenylistReport};
 use cluster_types::settings::{MemberValue, Origin, Setting, SettingsChange, SettingsReport, UsedValues};
 use cluster_types::{Edit, PeerId, Requests};
@@ -117,7 +118,8 @@ impl MainCluster {
         blocking(|| {
             let _in_the_order_of_reading = self.loading_settings.lock();
             let trust = self.recorded_trust()?;
-            self.parts.consensus.set_recorded_trust(trust.clone());
+            let ended = &trust.ended | &self.removed_without_record();
+            self.parts.consensus.set_recorded_trust(RecordedTrust { given: trust.given.clone(), ended });
             self.parts.network.change_notes(&|notes| {
                 notes.members.extend(&trust.given);
                 notes.removed.extend(trust.ended.iter().filter(|peer| **peer != self.parts.rpc.me()));

@@ -96,6 +96,9 @@ impl MainCluster {
             Some(standing) => standing,
             None => self.inquire(addresses).await,
         };
+        if self.removal_conflict().is_some() {
+            (standing.is_invited, standing.lacks_records) = (true, true);
+        }
         if self.parts.consensus.missed_removal().is_some() {
             (standing.is_untrusted, standing.is_expelled) = (true, true);
         }

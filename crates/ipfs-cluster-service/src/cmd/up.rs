@@ -81,6 +81,8 @@ fn use_invitation(
         }
         if let Some(membership) = join::claim(folder, member, code, &Vec::from_iter(known))? {
             membership.share_trust(folder, &configuration).doing(daemon::JOINING)?;
+            // It can have removed members while it was removed itself.
+            folder.forget_removed_peers(&configuration.cluster.peerstore_file).doing(daemon::JOINING)?;
             environment.set(secret::VARIABLE, membership.secret.to_text());
         }
         return Ok(());

@@ -229,6 +229,34 @@ fn a_member_that_has_missed_a_removal_takes_nothing_from_that_peer_if_it_starts_
 }
 
 #[test]
+fn a_member_that_starts_next_to_two_that_have_removed_each_other_follows_neither_until_one_stops() {
+    let mut cluster = strict(1);
+    assert!(admits(&cluster, 0, invite(&cluster, 0), 2) && admits(&cluster, 1, invite(&cluster, 1), 2));
+    cluster.run(120);
+    cluster.crash(2);
+    cluster.net.partition(&[&[name_of(0)], &[name_of(1)]]);
+    cluster.run(120);
+    for (at, other) in [(0, 1), (1, 0)] {
+        cluster.ask(at, move |c| async move { c.peer_remove(name_of(other)).await }).expect("removed");
+        cluster.pin(at, at as u8);
+    }
+    let state = |cluster: &Cluster| {
+        let standing = cluster.ask(2, |c| async move { c.await_records(Vec::new()).await });
+        (standing.is_cut_off(), [0, 1].map(|item| cluster.stored(2, item).is_some()))
+    };
+
+    cluster.net.heal();
+    cluster.change(2, Peer::start);
+    cluster.run(60);
+    assert_eq!(state(&cluster), (true, [false, false]));
+
+    [0, 2].into_iter().for_each(|number| cluster.crash(number));
+    cluster.change(2, Peer::start);
+    cluster.run(120);
+    assert_eq!(state(&cluster), (false, [false, true]));
+}
+
+#[test]
 fn a_follower_passes_on_no_change_of_a_removed_peer() {
     let trusting = |number| Setup { trusted: vec![name_of(number).to_string()], ..setup(-1, -1) };
     let cluster = Cluster::from_seed(1, vec![trusting(0), trusting(0), Setup { follows: true, ..trusting(0) }]);

@@ -314,6 +314,25 @@ fn proc_a_member_that_has_missed_an_invitation_does_not_prove_the_pinset() {
 }
 
 #[test]
+fn proc_a_removal_outlives_the_datastore() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let founder = found_without_users(&first, "crdt");
+    let joined = invited(&first, &second);
+    let id = second.run(ctl(), &["id"]).stdout.split(' ').next().expect("an ID").to_owned();
+    drop(joined);
+    assert_eq!(first.run(ctl(), &["peers", "rm", "--force", &id]).code, 0);
+    until_peerstore_has(&first, &format!("# removed {id}"));
+    drop(founder);
+    keep_only_settings(&first);
+
+    let _restored = first.start(service(), &["daemon"], "");
+    first.until(&["health"], "ok\n", 1);
+
+    until_refused(&first, &["peers", "add", &id], "for good");
+}
+
+#[test]
 fn proc_the_peerstore_notes_the_first_user_before_its_answer() {
     let Some(machines) = Machines::new() else { return };
     let host = Host::new(&machines, 1);
