@@ -398,6 +398,7 @@ fn tracker(
     let census = Census {
         rpc: base.rpc.clone(),
         clock: Arc::clone(&base.clock),
+        consensus: Arc::clone(consensus),
         state: consensus.state(),
         monitor: Arc::clone(monitor) as _,
         connector: Arc::clone(connector),

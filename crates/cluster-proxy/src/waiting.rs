@@ -114,7 +114,7 @@ async fn until_pinned(proxy: &Proxy, cid: Cid, note: impl Fn(&PinInfoShort)) -> 
         if here.inspect(|here| note(&here.status)).is_ok_and(|here| here.status.status == TrackerStatus::PINNED) {
             return Ok(());
         }
-        let all = proxy.rpc.call::<Cluster::Status>(Target::Local, cid).await.map_err(|error| error.message)?;
+        let all = proxy.rpc.call::<Cluster::CountedStatus>(Target::Local, cid).await.map_err(|error| error.message)?;
         let peers: Vec<PinInfoShort> = all.peer_map.into_values().collect();
         peers.iter().for_each(&note);
         was_tracked |= peers.iter().any(|peer| peer.status != TrackerStatus::UNPINNED);

@@ -25,7 +25,7 @@ pub enum CopyState {
     Kept,
     /// As [`Kept`](Self::Kept), but some blocks are damaged.
     KeptDamaged,
-    /// All of it, at a follower that the pin does not name. It can go at any time, so nothing relies on it.
+    /// All of it, at a follower or an untrusted peer that the pin does not name. It can go at any time, so nothing relies on it.
     Volunteered,
     /// A copy with damaged blocks. The reason is that of the last failed repair.
     Damaged(Reason),

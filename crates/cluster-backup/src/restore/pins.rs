@@ -428,7 +428,7 @@ impl Restorer<'_> {
     /// The peers that should hold an existing pin and that answer, and whether one of them has all that `pin` needs.
     async fn holders(&self, existing: &Requests, pin: &Pin) -> Result<(Vec<PeerId>, bool)> {
         let Some(existing) = existing.pin() else { return Ok((Vec::new(), false)) };
-        let mut copies = PeerCopy::all(&self.rpc.call::<Cluster::Status>(Target::Local, pin.cid).await?);
+        let mut copies = PeerCopy::all(&self.rpc.call::<Cluster::CountedStatus>(Target::Local, pin.cid).await?);
         copies.retain(|copy| {
             !copy.state.is_kept() && !matches!(copy.state, CopyState::Elsewhere | CopyState::Unknown(_))
         });

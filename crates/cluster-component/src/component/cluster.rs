@@ -94,6 +94,9 @@ pub trait Copies: Send + Sync + 'static {
         Box::pin(futures::stream::iter([Err(ClusterError::Invalid("this peer cannot list lost pins".into()))]))
     }
 
+    /// Removes the peers from a status whose copies are [volunteered](cluster_types::copies::CopyState::Volunteered). By default there are none.
+    fn remove_volunteers(&self, _status: &mut GlobalPinInfo) {}
+
     /// As [`block_allocate`](Self::block_allocate), for content of a known size. Peers that have room for it come first. By default the size is ignored.
     async fn allocate_bytes(&self, pin: Pin, _bytes: u64) -> Result<Vec<PeerId>, ClusterError> {
         self.block_allocate(pin).await

@@ -413,6 +413,12 @@ rpc_table! {
         Closed stream PinsWithoutCopy (()) -> PinOf = |c, ()| Arc::clone(&c.copies).pins_without_copy();
         /// The status of one pin at all peers.
         Closed unary Status (CidOf) -> GlobalPinInfo = for pins |_c, cid| pins.status(&cid);
+        /// The same at the peers whose copies count.
+        Closed unary CountedStatus (CidOf) -> GlobalPinInfo = for pins |c, cid| async move {
+            let mut status = pins.status(&cid).await?;
+            c.copies.remove_volunteers(&mut status);
+            Ok::<_, ClusterError>(status)
+        };
         /// The status of one pin at all peers, the reasons, and what to do.
         Closed unary Explain (CidOf) -> Explanation = for pins |_c, cid| pins.explain(cid);
         /// The status of one pin at this peer.

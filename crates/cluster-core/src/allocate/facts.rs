@@ -38,7 +38,7 @@ pub struct Member {
     pub daemon: Option<PeerId>,
     /// Its tags, from the widest (a region) to the narrowest (a rack). `None`: not known.
     pub site: Option<Vec<String>>,
-    /// Whether it is a follower, which can leave the pins for every peer to others.
+    /// Whether it is a follower, or not trusted, and so can leave the pins for every peer to others.
     pub is_follower: bool,
 }
 

@@ -244,7 +244,7 @@ async fn is_copy_reported(rpc: &Rpc, clock: &dyn Clock, cid: Cid) -> bool {
         if is_synced && rpc.call::<Cluster::Requests>(Target::Local, cid).await.is_ok_and(|all| all.cid().is_none()) {
             return true;
         }
-        let status = rpc.call::<Cluster::Status>(Target::Local, cid).await;
+        let status = rpc.call::<Cluster::CountedStatus>(Target::Local, cid).await;
         let members = rpc.call::<Consensus::Peers>(Target::Local, ()).await.unwrap_or_default();
         let mut all = status.map(|status| PeerCopy::all(&status)).unwrap_or_default();
         all.retain(|copy| members.contains(&copy.peer));

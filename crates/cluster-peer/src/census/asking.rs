@@ -68,7 +68,7 @@ impl Census {
                 in_time(&*self.clock, limit, self.details(&rpc, peer, &cids)).await.ok_or(CopyState::Silent)??;
             details = Some(self.read_details(peer, infos, &mut versions));
         }
-        let are_unnamed = self.are_unnamed_at_follower(peer, &cids);
+        let are_unnamed = self.are_unnamed_at_volunteer(peer, &cids);
         let mut copies = match (question, details) {
             (Question::Confirm(occasion), _) => self.confirmations(peer, cids, &versions, occasion).await?,
             (_, Some(copies)) => copies,
@@ -78,16 +78,21 @@ impl Census {
             copy.state = versions.translate(copy.state);
         }
         for (copy, is_unnamed) in copies.iter_mut().zip(are_unnamed) {
-            if is_unnamed && copy.state.counts(Counting::Readable) && !copy.state.is_kept() {
+            if is_unnamed && copy.state.counts(Counting::Readable) {
                 copy.state = CopyState::Volunteered;
             }
         }
         Ok(copies)
     }
 
-    /// Whether each pin lacks this peer in its allocations. Empty unless it is another peer, and a follower.
-    fn are_unnamed_at_follower(&self, peer: PeerId, cids: &[Cid]) -> Vec<bool> {
-        if peer == self.rpc.me() || !is_follower(&*self.monitor, &peer) {
+    /// Whether another peer is a follower, or is not trusted: the followers of the reference show only that.
+    pub(crate) fn is_volunteer(&self, peer: &PeerId) -> bool {
+        *peer != self.rpc.me() && (!self.consensus.trusts(peer) || is_follower(&*self.monitor, peer))
+    }
+
+    /// Whether each pin lacks this peer in its allocations. Empty unless it is a volunteer.
+    fn are_unnamed_at_volunteer(&self, peer: PeerId, cids: &[Cid]) -> Vec<bool> {
+        if !self.is_volunteer(&peer) {
             return Vec::new();
         }
         let is_unnamed = |cid| !matches!(self.state.get(cid), Ok(Some(pin)) if pin.allocations.contains(&peer));

@@ -8,7 +8,7 @@ pub(crate) mod links;
 pub(crate) mod stores;
 mod versions;
 
-use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};
+use cluster_component::component::{Consensus, IpfsConnector, PeerMonitor, StateRead};
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcErrorKind, Target};
 use cluster_core::allocate::facts::Facts;
@@ -55,6 +55,8 @@ pub struct Census {
     pub rpc: Rpc,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Knows which peers are trusted.
+    pub consensus: Arc<dyn Consensus>,
     /// The pinset.
     pub state: Arc<dyn StateRead>,
     /// Knows which daemon each peer uses.

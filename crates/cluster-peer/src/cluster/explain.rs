@@ -4,7 +4,7 @@
 use super::MainCluster;
 use crate::census::stores::describe_unsure;
 use crate::usage::known;
-use cluster_component::component::Pins;
+use cluster_component::component::{Copies, Pins};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{is_below_root, lacks_list};
@@ -15,6 +15,7 @@ use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType,
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
         let (mut status, pin) = (self.status(&cid).await?, self.state.get(&cid)?);
+        self.remove_volunteers(&mut status);
         self.add_kept_copies(cid, &mut status).await?;
         let mut explanation = explain(cid, pin.as_ref(), &status);
         if let Some(pin) = pin.as_ref().filter(|_| explanation.holders == 0) {
@@ -80,7 +81,7 @@ impl MainCluster {
         let facts = self.roster.facts_of_present().await?;
         let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
         let survey = self.census.quick_survey(&mut facts.up().copied().collect(), &cids).await;
-        let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Available);
+        let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Readable);
         let is_short =
             |shard: &&Pin| is_below_root(shard, root) || copies(shard) < needed(root.options.replication_factor_min);
         let short: Vec<&Pin> = shards.iter().filter(is_short).collect();

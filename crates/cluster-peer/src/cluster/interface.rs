@@ -244,6 +244,13 @@ impl Copies for MainCluster {
         self.allocate_blocks(pin, None).await
     }
 
+    fn remove_volunteers(&self, status: &mut GlobalPinInfo) {
+        // Of other pins, only the peers that they name are asked.
+        if status.allocations.iter().flatten().next().is_none() {
+            status.peer_map.retain(|peer, _| !self.census.is_volunteer(peer));
+        }
+    }
+
     fn pins_without_copy(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
         let pages = async move { MainCluster::pins_without_copy(&self).await };
         Box::pin(futures::TryFutureExt::try_flatten_stream(pages))

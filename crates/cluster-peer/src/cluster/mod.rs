@@ -153,6 +153,7 @@ impl Parts {
         Census {
             rpc: self.rpc.clone(),
             clock: Arc::clone(&self.clock),
+            consensus: Arc::clone(&self.consensus),
             state: self.consensus.state(),
             monitor: Arc::clone(&self.monitor),
             connector: Arc::clone(&self.connector),

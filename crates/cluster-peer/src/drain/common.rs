@@ -126,7 +126,7 @@ impl CommonPins {
         Ok(Vec::new())
     }
 
-    /// The members that stay and are present. Peers that this one does not trust count only if the cluster has no others.
+    /// The members that stay and are present. Followers and untrusted peers can give up these pins at any time.
     async fn others(
         leaving: PeerId,
         drainer: Drainer<'_>,
@@ -135,11 +135,7 @@ impl CommonPins {
         let draining = drainer.roster.draining();
         let mut others = Vec::from_iter(drainer.roster.present().await?);
         others.retain(|peer| *peer != leaving && !draining.contains(peer) && !replaced.contains(peer));
-        let has_voters = drainer.roster.voters().await?.iter().any(|peer| *peer != leaving && !replaced.contains(peer));
-        others.retain(|peer| match has_voters {
-            true => drainer.roster.is_voter(peer),
-            false => !drainer.roster.is_follower(peer) && drainer.planner.is_allowed(peer),
-        });
+        others.retain(|peer| drainer.roster.is_voter(peer));
         Ok(others)
     }
 
@@ -194,7 +190,7 @@ impl CommonPins {
             for cid in &held {
                 count_waiting(
                     &mut waiting,
-                    "there is no other peer that could take them: add one, or start one that is down",
+                    "there is no other peer that could take them: add a trusted one, or start one that is down",
                     *cid,
                 );
             }
@@ -220,7 +216,6 @@ fn obstacle(copy: &PeerCopy) -> String {
         CopyState::Checking => "is checking its copies of them".into(),
         CopyState::Outdated => "has other versions of them: see `ipfs-cluster-ctl health`".into(),
         CopyState::Silent => "does not answer".into(),
-        CopyState::Elsewhere | CopyState::Volunteered => "is a follower, and can give them up: add a member".into(),
         CopyState::Refuses => "refuses to report its pins: configure it to trust this peer".into(),
         _ if copy.is_shared => "uses the same IPFS daemon, and has not pinned them yet".into(),
         _ if copy.said.error.is_empty() => "is fetching them".into(),

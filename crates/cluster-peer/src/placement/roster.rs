@@ -372,7 +372,7 @@ impl Roster {
                 fate: if drains { Fate::Drains } else { Fate::Stays },
                 daemon,
                 site: self.tags.iter().map(|tag| Some(self.monitor.latest_for(tag, &peer)?.value)).collect(),
-                is_follower: notes.follower,
+                is_follower: notes.follower || !self.consensus.trusts(&peer),
             };
             (peer, member)
         };

@@ -188,7 +188,10 @@ impl Pins for TenantView {
     }
 
     async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError> {
-        Ok(cluster_types::explain::explain(cid, self.own(&cid).await?.as_ref(), &self.status(&cid).await?))
+        let own = self.own(&cid).await?;
+        let mut status = self.status(&cid).await?;
+        cluster_component::component::Copies::remove_volunteers(&*self.cluster, &mut status);
+        Ok(cluster_types::explain::explain(cid, own.as_ref(), &status))
     }
 
     async fn recover(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {

@@ -363,6 +363,7 @@ impl Peer {
         let census = Census {
             rpc: rpc.clone(),
             clock: Arc::clone(&clock),
+            consensus: Arc::clone(&consensus),
             state: consensus.state(),
             monitor: Arc::clone(&monitor) as _,
             connector: Arc::clone(&connector),
