@@ -11,11 +11,11 @@ pub struct Conflict(pub PeerId, pub PeerId);
 ///
 /// # Errors
 /// When two have removed each other.
-pub fn removed(answers: &BTreeMap<PeerId, Vec<PeerId>>) -> Result<BTreeSet<PeerId>, Conflict> {
+pub fn removed(answers: &BTreeMap<PeerId, Vec<PeerId>>) -> Result<BTreeSet<PeerId>, Box<Conflict>> {
     let pairs = answers.iter().flat_map(|(by, removed)| removed.iter().map(|peer| (*by, *peer)));
     let pairs = BTreeSet::from_iter(pairs);
     if let Some((by, peer)) = pairs.iter().find(|(by, peer)| by != peer && pairs.contains(&(*peer, *by))) {
-        return Err(Conflict(*by, *peer));
+        return Err(Conflict(*by, *peer).into());
     }
     let named = BTreeSet::from_iter(pairs.iter().map(|(_, peer)| *peer));
     Ok(pairs.iter().filter(|(by, peer)| by == peer || !named.contains(by)).map(|(_, peer)| *peer).collect())
@@ -33,6 +33,6 @@ mod tests {
 
         assert_eq!(removed(&[(a, vec![b]), (b, vec![c])].into()), Ok([b].into()));
         assert_eq!(removed(&[(a, vec![]), (b, vec![b, c])].into()), Ok([b].into()));
-        assert_eq!(removed(&[(a, vec![b]), (b, vec![a]), (c, vec![a])].into()), Err(Conflict(a, b)));
+        assert_eq!(removed(&[(a, vec![b]), (b, vec![a]), (c, vec![a])].into()), Err(Conflict(a, b).into()));
     }
 }

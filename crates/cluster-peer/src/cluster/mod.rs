@@ -184,7 +184,7 @@ pub struct MainCluster {
     /// The peers that this one has joined without a pinset, until they have said whether they lack users.
     unasked: Mutex<BTreeSet<PeerId>>,
     /// The peers whose trust has ended by the word of other members at the start.
-    said_removed: OnceLock<Result<BTreeSet<PeerId>, cluster_core::removals::Conflict>>,
+    said_removed: OnceLock<Result<BTreeSet<PeerId>, Box<cluster_core::removals::Conflict>>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Held during a purge.

@@ -44,7 +44,7 @@ impl MainCluster {
     }
 
     pub(super) fn removal_conflict(&self) -> Option<Problem> {
-        let Conflict(one, other) = self.said_removed.get()?.as_ref().err()?;
+        let Conflict(one, other) = &**self.said_removed.get()?.as_ref().err()?;
         let text = format!(
             "{} and {} have removed each other, so this peer takes no changes, and admits no user of the cluster: stop the one that \
              must stay removed, and restart this peer",

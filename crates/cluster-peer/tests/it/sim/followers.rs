@@ -149,5 +149,6 @@ fn a_pin_that_only_a_follower_has_taken_lacks_a_copy_and_is_not_lost() {
     let without_copy = cluster.ask(1, |c| Copies::pins_without_copy(c).try_concat()).expect("a list");
 
     assert_eq!((health.status, health.below_minimum.pins), (Condition::Degraded, 1));
+    assert_eq!(cluster.ask(1, |c| async move { c.explain(cid(1)).await }).expect("explained").holders, 0);
     assert_eq!(Vec::from_iter(without_copy.iter().map(|pin| pin.cid)), [cid(1)]);
 }
