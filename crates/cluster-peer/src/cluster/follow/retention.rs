@@ -6,7 +6,7 @@ use cluster_component::errors::ClusterError;
 use cluster_core::pinset::follow::{self, Copies, Standing};
 use cluster_core::pinset::following::Version;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Pin, Requests};
+use cluster_types::{Cid, Pin, PinType, Requests};
 
 impl MainCluster {
     /// Only an answer shows which version is the `current` one: an import can have brought others.
@@ -20,7 +20,7 @@ impl MainCluster {
         if seen.versions.len() <= keep || seen.following.is_stopped() {
             return Ok(());
         }
-        let superseded = self.superseded(&seen.versions, keep).await?;
+        let superseded = self.superseded(&seen, keep).await?;
         let cids = Vec::from_iter(seen.requests.keys().copied());
         if !superseded.is_empty() && self.planner.confirmed(&cids).await? == cids {
             self.remove_unless_changed(&seen, &superseded).await?;
@@ -39,7 +39,8 @@ impl MainCluster {
         self.change_name(&seen.path, [], decide).await
     }
 
-    async fn superseded(&self, versions: &[(Pin, Followed)], keep: usize) -> Result<Vec<Version>, ClusterError> {
+    async fn superseded(&self, name: &Name, keep: usize) -> Result<Vec<Version>, ClusterError> {
+        let versions = &name.versions;
         let mut standings = Vec::new();
         for version in versions {
             standings.push(self.standing(version).await?);
@@ -58,7 +59,10 @@ impl MainCluster {
         for (at, pin) in staying.into_iter().enumerate() {
             let is_needed = |(old, _): &(Pin, Followed)| at == 0 || follow::has_other_holder(old, pin);
             let take = |question, asked| self.census.take(question, asked);
-            if going.iter().any(is_needed) && !self.sharding.forms().has_copies(pin.clone(), take).await? {
+            // Another peer can have added its content in shards at the same time. Then nobody holds it as a whole.
+            let root = name.requests[&pin.cid].pin().filter(|root| root.kind == PinType::Meta);
+            let form = root.unwrap_or_else(|| pin.clone());
+            if going.iter().any(is_needed) && !self.sharding.forms().has_copies(form, take).await? {
                 going.retain(|version| !is_needed(version));
             }
         }
