@@ -2,7 +2,7 @@
 
 use super::versions::Versions;
 use super::{CALL_TIMEOUT, CALLS_AT_ONCE, Census, Question};
-use crate::placement::is_follower;
+use crate::placement::is_voter;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target, UnaryMethod};
 use cluster_component::tasks::blocking;
@@ -87,7 +87,7 @@ impl Census {
 
     /// Whether another peer is a follower, or is not trusted: the followers of the reference show only that.
     pub(crate) fn is_volunteer(&self, peer: &PeerId) -> bool {
-        *peer != self.rpc.me() && (!self.consensus.trusts(peer) || is_follower(&*self.monitor, peer))
+        *peer != self.rpc.me() && !is_voter(&*self.consensus, &*self.monitor, peer)
     }
 
     /// Whether each pin lacks this peer in its allocations. Empty unless it is a volunteer.

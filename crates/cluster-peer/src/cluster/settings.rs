@@ -226,7 +226,7 @@ impl MainCluster {
     }
 
     fn followers_with_pins(&self) -> Result<Vec<MemberValue>, ClusterError> {
-        let holders = BTreeSet::from_iter(self.state.placements()?.into_keys().flat_map(|at| at.peers));
+        let holders = self.roster.allocated()?;
         let followers = holders.into_iter().filter(|peer| self.roster.is_follower(peer)).take(FOLLOWERS_NAMED_MAX);
         Ok(followers.map(|peer| MemberValue::new(peer, self.roster.name_of(&peer), FOLLOWS.into())).collect())
     }

@@ -17,7 +17,7 @@ mod repair;
 mod roster;
 
 pub(crate) use choice::Choice;
-pub(crate) use ping::{Notes, is_follower};
+pub(crate) use ping::{Notes, is_voter};
 pub(crate) use rebalance::REBALANCE_RUNS;
 pub(crate) use removal::Obstacles;
 pub(crate) use roster::{BATCHED_WITHIN, Roster, stored_members};

@@ -1,6 +1,6 @@
 //! What a peer says about itself in its pings.
 
-use cluster_component::component::PeerMonitor;
+use cluster_component::component::{Consensus, PeerMonitor};
 use cluster_types::{PeerId, PingNotes, PingValue};
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
@@ -47,8 +47,13 @@ impl Notes {
     }
 }
 
+/// Whether a peer is trusted, and no follower.
+pub(crate) fn is_voter(consensus: &dyn Consensus, monitor: &dyn PeerMonitor, peer: &PeerId) -> bool {
+    consensus.trusts(peer) && !is_follower(monitor, peer)
+}
+
 /// Whether the last ping of a peer says that it is a follower.
-pub(crate) fn is_follower(monitor: &dyn PeerMonitor, peer: &PeerId) -> bool {
+pub(super) fn is_follower(monitor: &dyn PeerMonitor, peer: &PeerId) -> bool {
     // The first test spares most pings the parsing.
     monitor
         .latest_for("ping", peer)

@@ -1,7 +1,7 @@
 //! The members of the cluster: who is present, who is missing and since when. With crdt, the consensus knows only the
 //! peers that send pings, so each peer stores the members that it has seen until they are removed.
 
-use super::ping::{Heard, is_follower};
+use super::ping::{Heard, is_follower, is_voter};
 use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::component::{Consensus, Leadership, PeerMonitor, StateRead};
 use cluster_component::config::Live;
@@ -264,7 +264,7 @@ impl Roster {
 
     /// Whether a member is trusted, and no follower.
     pub(crate) fn is_voter(&self, peer: &PeerId) -> bool {
-        self.consensus.trusts(peer) && !self.is_follower(peer)
+        is_voter(&*self.consensus, &*self.monitor, peer)
     }
 
     /// Whether the last ping of a peer says that it is a follower.
