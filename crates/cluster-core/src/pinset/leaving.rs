@@ -164,6 +164,7 @@ mod tests {
         assert_eq!(goes(&[Fetching, Confirmed]), [true, true]);
         assert_eq!(goes(&[Refuses, Refuses]), [false, true]);
         assert_eq!([goes(&[]), goes(&[Refuses, Silent]), goes(&[Refuses, Fetching])], [[false, false]; 3]);
+        assert!(release(&pin(1), &[copy(Refuses)], false).is_err());
     }
 
     #[test]
