@@ -53,6 +53,9 @@ pub type Place = (usize, u64);
 /// The place behind all pins.
 const END: Place = (usize::MAX, u64::MAX);
 
+/// The place of a pin that names this peer, while it waits for room.
+const NAMED: Place = (0, 0);
+
 /// How many pins there are with each number of allocations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranks {
@@ -202,7 +205,7 @@ impl Share {
     pub fn leave(&mut self, pin: &Pin) -> bool {
         let Some(place) = self.place(pin) else {
             if self.left.len() < LEFT_MAX {
-                self.left.insert(pin.cid, Misfit { place: (0, 0), retries: 0, state: Left::Waiting });
+                self.left.insert(pin.cid, Misfit { place: NAMED, retries: 0, state: Left::Waiting });
             }
             return false;
         };
@@ -237,7 +240,7 @@ impl Share {
         let wanted = match expected {
             Some(expected) if expected > most => part * aim / expected,
             _ if waiting > 0.0 => {
-                self.retry_from((0, 0));
+                self.retry_from(NAMED);
                 return Ordering::Greater;
             }
             Some(expected) if settled && aim / expected >= GROWTH_MIN && self.left.len() < LEFT_MAX => {
@@ -265,6 +268,7 @@ impl Share {
         for misfit in self.left.values_mut().filter(|it| it.place >= first && it.state == Left::Waiting) {
             misfit.state = Left::Retried;
         }
+        self.left.retain(|_, it| it.place != NAMED || it.state == Left::Waiting);
     }
 
     /// The number of pins before the end of the share that are in this state.
@@ -426,6 +430,18 @@ mod tests {
         });
 
         assert!(attempts.is_some() && used(&share) > 350, "{attempts:?}, {}", used(&share));
+    }
+
+    #[test]
+    fn a_share_forgets_a_pin_that_names_its_peer_once_there_is_room_for_it() {
+        let me = next_peer();
+        let mut share = share(me, Reach::ForAll, [&pin(1)]);
+        share.adapt(Room { used: 0, max: 100 }, 1, true);
+        share.leave(&Pin { allocations: vec![me], ..Pin::new(pin(2).cid, PinOptions::default()) });
+
+        share.adapt(Room { used: 1, max: 100 }, 2, true);
+
+        assert_eq!(share.left, BTreeMap::new());
     }
 
     /// A share that has become too small for any pin must grow again.
