@@ -27,7 +27,6 @@ impl MainCluster {
     /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
     /// peer, and moves the pins that it was given in its last moments. Also completes a removal that was interrupted at any member.
     pub(super) async fn finish_removals(&self) -> Result<(), ClusterError> {
-        self.record_noted_removals().await?;
         let mut removals = self.removals.lock().clone();
         let begun = Vec::from_iter(self.unfinished_removals()?.into_iter().filter(|peer| *peer != self.parts.rpc.me()));
         removals.extend(begun.iter().map(|peer| (*peer, Duration::ZERO)));
@@ -72,7 +71,8 @@ impl Worker for MemberWatch {
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let stored = self.0.roster.remember().await;
-        self.0.finish_removals().await.and(stored).map(|()| Step::Done)
+        let recorded = self.0.record_noted_removals().await;
+        self.0.finish_removals().await.and(recorded).and(stored).map(|()| Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {
