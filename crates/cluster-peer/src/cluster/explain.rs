@@ -3,14 +3,15 @@
 
 use super::MainCluster;
 use crate::census::stores::describe_unsure;
+use crate::census::{Question, all_of};
 use crate::usage::known;
 use cluster_component::component::{Copies, Pins};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{is_below_root, lacks_list};
-use cluster_types::copies::{Counting, PeerCopy, needed};
+use cluster_types::copies::{CopyState, Counting, PeerCopy, needed};
 use cluster_types::explain::explain;
-use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, TrackerStatus};
+use cluster_types::{Cid, Explanation, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinType, TrackerStatus};
 
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
@@ -20,6 +21,9 @@ impl MainCluster {
         let mut explanation = explain(cid, pin.as_ref(), &status);
         if let Some(pin) = pin.as_ref().filter(|_| explanation.holders == 0) {
             explanation.summary += self.history_of(pin, &PeerCopy::all(&status))?;
+            if let Some(peer) = self.volunteer_with(cid).await? {
+                explanation.summary += &format!(" {} has a copy, but can give it up.", self.roster.title(&peer));
+            }
         }
         if let Some(root @ Pin { kind: PinType::Meta, reference: Some(top), .. }) = &pin {
             let shards = match self.shard_pins(top).await {
@@ -61,6 +65,15 @@ impl MainCluster {
                 ""
             })
         })
+    }
+
+    /// A peer whose copy does not count.
+    async fn volunteer_with(&self, cid: Cid) -> Result<Option<PeerId>, ClusterError> {
+        let volunteers = self.roster.present().await?;
+        let volunteers =
+            volunteers.iter().filter(|peer| self.census.is_volunteer(peer) && !self.parts.rpc.is_silent(peer));
+        let tally = self.census.take(Question::Status, all_of(volunteers, &[cid])).await;
+        Ok(tally.of(&cid).iter().find(|copy| copy.state == CopyState::Volunteered).map(|copy| copy.peer))
     }
 
     /// A status asks only the allocated peers. While one of them lacks the content, former holders matter too.

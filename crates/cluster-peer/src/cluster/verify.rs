@@ -7,6 +7,7 @@ use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
 use cluster_core::pinset::sharded::{Whole, is_below_root, lacks_list};
+use cluster_types::copies::{CopyState, Counting};
 use cluster_types::health::PinsetState;
 use cluster_types::integrity::{CheckResult, CopyCheck};
 use cluster_types::{Cid, PeerId, Pin};
@@ -51,7 +52,7 @@ impl MainCluster {
         Ok(reports)
     }
 
-    /// Asks the peers that should hold a pin or its parts, and those that keep a copy for them.
+    /// Asks the peers that should hold a pin or its parts, those that keep a copy for them, and volunteers with the last ones.
     async fn plan_check(&self, cid: Cid) -> Result<Plan, ClusterError> {
         let pin = self.stored_pin(cid).await?.ok_or(ClusterError::NotPinned)?;
         let (pins, mut reports) = match Whole::of(&pin) {
@@ -66,7 +67,9 @@ impl MainCluster {
         for pin in pins {
             reports.extend(self.unplaced_report(&pin));
             let mut holders = if pin.is_everywhere() { members.clone() } else { BTreeSet::from_iter(pin.allocations) };
-            holders.extend(survey.of(&pin.cid).iter().filter(|copy| copy.state.is_kept()).map(|copy| copy.peer));
+            let has_no_other = survey.count(&pin.cid, Counting::Readable) == 0;
+            let is_source = |state: CopyState| state.is_kept() || has_no_other && state == CopyState::Volunteered;
+            holders.extend(survey.of(&pin.cid).iter().filter(|copy| is_source(copy.state)).map(|copy| copy.peer));
             holders.into_iter().for_each(|peer| orders.entry(peer).or_default().push(pin.cid));
         }
         Ok((orders, stream::iter([Ok(reports)]).boxed()))

@@ -10,7 +10,12 @@ use futures::TryStreamExt;
 
 /// Peer 0 is that follower. Nobody trusts it.
 fn with_members(count: usize) -> Cluster {
-    let member = Setup { trusted: (1..=count).map(|number| name_of(number).to_string()).collect(), ..setup(-1, -1) };
+    trusting_from(1, count)
+}
+
+fn trusting_from(first: usize, count: usize) -> Cluster {
+    let member =
+        Setup { trusted: (first..=count).map(|number| name_of(number).to_string()).collect(), ..setup(-1, -1) };
     let follower = Setup { follows: true, is_limited: true, ..member.clone() };
     Cluster::with([follower].into_iter().chain(vec![member; count]).collect())
 }
@@ -107,8 +112,8 @@ fn a_follower_keeps_the_blocks_that_a_pin_without_a_copy_reaches_through_a_membe
 }
 
 /// Only the follower can fetch the pin for every peer, which was added at peer 1.
-fn with_volunteered_copy() -> Cluster {
-    let cluster = with_members(2);
+fn with_volunteered_copy(is_trusted: bool) -> Cluster {
+    let cluster = trusting_from(usize::from(!is_trusted), 2);
     cluster.peers[2].daemon.world().unpinnable.insert(cid(1), "no space".into());
     cluster.pin(1, 1);
     cluster.run(60);
@@ -118,8 +123,8 @@ fn with_volunteered_copy() -> Cluster {
 
 #[test]
 fn the_copy_of_a_follower_ends_no_removal_while_the_other_member_is_drained_or_down() {
-    for is_down in [false, true] {
-        let mut cluster = with_volunteered_copy();
+    for (is_down, is_trusted) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut cluster = with_volunteered_copy(is_trusted);
         if is_down {
             cluster.crash(2);
         } else {
@@ -137,7 +142,7 @@ fn the_copy_of_a_follower_ends_no_removal_while_the_other_member_is_drained_or_d
 
 #[test]
 fn a_pin_that_only_a_follower_has_taken_lacks_a_copy_and_is_not_lost() {
-    let cluster = with_volunteered_copy();
+    let cluster = with_volunteered_copy(false);
     let mut daemon = cluster.peers[1].daemon.world();
     daemon.pins.remove(&cid(1));
     daemon.unpinnable.insert(cid(1), "no space".into());
@@ -149,6 +154,7 @@ fn a_pin_that_only_a_follower_has_taken_lacks_a_copy_and_is_not_lost() {
     let without_copy = cluster.ask(1, |c| Copies::pins_without_copy(c).try_concat()).expect("a list");
 
     assert_eq!((health.status, health.below_minimum.pins), (Condition::Degraded, 1));
-    assert_eq!(cluster.ask(1, |c| async move { c.explain(cid(1)).await }).expect("explained").holders, 0);
+    let explanation = cluster.ask(1, |c| async move { c.explain(cid(1)).await }).expect("explained");
+    assert!(explanation.holders == 0 && explanation.summary.ends_with("can give it up."), "{explanation:?}");
     assert_eq!(Vec::from_iter(without_copy.iter().map(|pin| pin.cid)), [cid(1)]);
 }
