@@ -39,10 +39,18 @@ pub(crate) struct Pack {
     pub(crate) modified: Timestamp,
     /// Whether it is retired or damaged: its blocks count only if no other pack has them.
     pub(crate) is_unreliable: bool,
+    /// Whether it is unreliable for another reason than a prune. Then its blocks can have shifted.
+    pub(crate) is_damaged: bool,
     /// The size of its blocks.
     pub(crate) data_bytes: u64,
     /// The size of the blocks that this job needs. `None`: it needs none.
     pub(crate) needed_bytes: Option<u64>,
+}
+
+impl Pack {
+    pub(crate) fn listed(name: String, Listed { size, modified }: Listed) -> Self {
+        Self { name, size, modified, ..Self::default() }
+    }
 }
 
 /// A block, and the number of its pack in the catalog.
@@ -87,7 +95,7 @@ impl Catalog {
                 None => rebuild_index(job, &name, listed, purpose).await?,
             };
             match entries {
-                Some(entries) => catalog.add_listed(name, listed, false, &entries)?,
+                Some(entries) => catalog.add_listed(Pack::listed(name, listed), &entries)?,
                 None => {
                     job.met_damage(format!("{} is damaged or unreadable", pack::path(&name)));
                     unreliable.push((name, listed));
@@ -95,7 +103,7 @@ impl Catalog {
             }
         }
         for (name, listed) in unreliable.into_iter().filter(|_| purpose != Purpose::Backup) {
-            let is_damaged = retired.get(&name).is_some_and(retired::is_for_damage);
+            let is_damaged = retired.get(&name).is_none_or(retired::is_for_damage);
             let (mut index, is_whole) = index_of(job, &name, listed.size, is_damaged).await?;
             let mut size = listed.size;
             if is_whole {
@@ -107,7 +115,8 @@ impl Catalog {
             } else if index.entries.is_empty() {
                 catalog.unknown_pack = Some(pack::path(&name));
             }
-            catalog.add_listed(name, Listed { size, ..listed }, true, &index.entries)?;
+            let pack = Pack { size, is_unreliable: true, is_damaged, ..Pack::listed(name, listed) };
+            catalog.add_listed(pack, &index.entries)?;
         }
         if purpose == Purpose::Restore {
             catalog.add_missing(job).await?;
@@ -119,20 +128,13 @@ impl Catalog {
         for name in pack::list_with_missing(&job.bucket).await?.1 {
             let mut entries = read_index(job, &name).await?.unwrap_or_default().entries;
             entries.retain(|entry| entry.rebuilt().is_some());
-            self.add_listed(name, Listed { size: 0, modified: Timestamp::ZERO }, true, &entries)?;
+            self.add_listed(Pack { name, is_unreliable: true, is_damaged: true, ..Pack::default() }, &entries)?;
         }
         Ok(())
     }
 
-    pub(crate) fn add_listed(
-        &self,
-        name: String,
-        listed: Listed,
-        is_unreliable: bool,
-        entries: &[Entry],
-    ) -> Result<()> {
-        let Listed { size, modified } = listed;
-        let number = self.add_pack(Pack { name, size, modified, is_unreliable, ..Pack::default() });
+    pub(crate) fn add_listed(&self, pack: Pack, entries: &[Entry]) -> Result<()> {
+        let number = self.add_pack(pack);
         entries.iter().try_for_each(|entry| self.add(number, entry))
     }
 

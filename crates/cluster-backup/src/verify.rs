@@ -3,7 +3,7 @@
 //! of the others at their word.
 
 use crate::bucket::Listed;
-use crate::catalog::{self, Catalog};
+use crate::catalog::{self, Catalog, Pack};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory, SUSPECTS_MAX, Survey};
 use crate::index::{self, Entry};
@@ -235,7 +235,7 @@ async fn check_packs(
         if !is_whole || !good.is_empty() {
             verdicts.insert(name.clone(), if is_whole { Verdict::Whole } else { Verdict::Damaged });
         }
-        catalog.add_listed(name, listed, false, &good)?;
+        catalog.add_listed(Pack::listed(name, listed), &good)?;
     }
     Ok(verdicts)
 }

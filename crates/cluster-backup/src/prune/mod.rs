@@ -1,5 +1,5 @@
 //! Removes old backups, and the packs that the others do not need. This file chooses the backups and marks their blocks;
-//! `packs` removes and rewrites packs. See [`retired`] for why this is safe while other jobs run.
+//! `packs` removes and rewrites packs. See [`retired`](crate::retired) for why this is safe while other jobs run.
 
 mod packs;
 
@@ -10,7 +10,6 @@ use crate::job::Job;
 use crate::manifest::{self, ABSENT, Flaw, PINS, STARTED, Stored};
 use crate::partial::Absent;
 use crate::retention::{self, Finished, Retention};
-use crate::retired;
 use crate::table::Table;
 use crate::walk::Walk;
 use crate::{nodes, pack};
@@ -141,11 +140,8 @@ fn describe<'a>(all: &'a [Stored], damaged: &[String]) -> Vec<Finished<'a>> {
 /// The backups that need a block of a suspect pack. No check may have judged them yet.
 async fn relying_on(job: &Job, catalog: &Catalog, all: &[Stored], remembered: &Remembered) -> Result<Vec<String>> {
     let suspects = remembered.all_suspects();
-    let marks = retired::list(&job.bucket).await?;
-    // An empty mark is only left over from a prune.
-    let is_damaged = |pack: &Pack| pack.is_unreliable && marks.get(&pack.name).is_none_or(retired::is_for_damage);
     let is_doubted =
-        Vec::from_iter(catalog.packs().iter().map(|pack| is_damaged(pack) || suspects.contains(&pack.name)));
+        Vec::from_iter(catalog.packs().iter().map(|pack| pack.is_damaged || suspects.contains(&pack.name)));
     let mut relying = Vec::new();
     if !is_doubted.contains(&true) {
         return Ok(relying);

@@ -135,8 +135,8 @@ impl Removal<'_> {
     async fn blocks_to_copy(&mut self, number: u32) -> Result<(Vec<Entry>, Option<Index>)> {
         let mut blocks = Vec::new();
         let mut own_bytes = 0;
-        let Pack { size, is_unreliable, .. } = self.catalog.packs()[number as usize];
-        let (index, are_all) = catalog::index_of(self.job, &self.name_of(number), size, is_unreliable).await?;
+        let Pack { size, is_damaged, .. } = self.catalog.packs()[number as usize];
+        let (index, are_all) = catalog::index_of(self.job, &self.name_of(number), size, is_damaged).await?;
         self.unlisted.extend((!are_all).then_some(number));
         for entry in &index.entries {
             let Some(first) = self.catalog.get(entry.cid)? else { continue };
