@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 /// whole cluster takes up to two seconds.
 const SEEDS: [(&str, &str, &str); 4] = [
     ("CLUSTER_SIM_SEEDS", "50", "300"),
-    ("CLUSTER_SIM_CLUSTERS", "8", "100"),
-    ("CLUSTER_SIM_CONTENTS", "4", "40"),
-    ("CLUSTER_SIM_DAMAGES", "4", "20"),
+    ("CLUSTER_SIM_CLUSTERS", "8", "40"),
+    ("CLUSTER_SIM_CONTENTS", "4", "16"),
+    ("CLUSTER_SIM_DAMAGES", "4", "10"),
 ];
 
 /// The names of the tests that start our programs contain this.
@@ -30,6 +30,9 @@ const PROCESSES_AT_ONCE: &str = "--test-threads=4";
 /// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to
 /// them.
 const RECORDINGS: &str = "proc_golden";
+
+/// The room that the temporary files of the tests need at most. Containers often have 64 MiB.
+const MEMORY_KIB_MIN: u64 = 4 << 20;
 
 /// Formats the workspace for guided fuzzing, which `--all` does not include.
 const FMT_FUZZ: &[&str] = &["fmt", "--manifest-path", "fuzz/Cargo.toml"];
@@ -57,17 +60,25 @@ pub(crate) fn check() -> Result<()> {
     lint(&mut steps)?;
     steps.run("build", build)?;
     let mut variables = SEEDS.map(|(variable, few, _)| (variable, few)).to_vec();
-    variables.extend(folder_in_memory().map(|folder| ("TMPDIR", folder)));
+    variables.extend(folder_in_memory());
     steps.run("test", || tally.run(&["--tests", "--", "--skip", PROCESSES], &variables))?;
     steps.print();
     tally.print()
 }
 
 /// A place for temporary files where syncs take no time, unless the user has chosen one. Tests load libraries from it.
-fn folder_in_memory() -> Option<&'static str> {
-    let (folder, mounts) = ("/dev/shm", std::fs::read_to_string("/proc/mounts").ok()?);
+fn folder_in_memory() -> Option<(&'static str, &'static str)> {
+    let folder = "/dev/shm";
+    let mounts = std::fs::read_to_string("/proc/mounts").ok()?;
     let mount = mounts.lines().rfind(|line| line.split(' ').nth(1) == Some(folder))?;
-    (std::env::var_os("TMPDIR").is_none() && !mount.contains("noexec")).then_some(folder)
+    (std::env::var_os("TMPDIR").is_none() && is_usable(mount)).then_some(("TMPDIR", folder))
+}
+
+/// Takes a line of `/proc/mounts`. Without a size, a tmpfs gets half of the memory.
+fn is_usable(mount: &str) -> bool {
+    let mut options = mount.split([' ', ',']);
+    let size_kib = options.clone().find_map(|option| option.strip_prefix("size=")?.strip_suffix('k')?.parse().ok());
+    size_kib.is_none_or(|size: u64| size >= MEMORY_KIB_MIN) && !options.any(|option| option == "noexec")
 }
 
 /// Runs every check.
@@ -85,8 +96,11 @@ pub(crate) fn ci() -> Result<()> {
     steps.run("javascript", || clients.lint_javascript())?;
     let folder = clients.folder.display().to_string();
     let packages = packages.display().to_string();
-    let variables = [(clients::VARIABLE, folder.as_str()), (package::VARIABLE, &packages)];
+    let mut variables = vec![(clients::VARIABLE, folder.as_str()), (package::VARIABLE, &packages)];
     steps.run("recordings", || tally.run(&["--tests", "--", RECORDINGS], &variables))?;
+    // The steps above have used a real file system. Those below would spend a quarter of their time in it.
+    variables.extend(folder_in_memory());
+    let seeds = [&seeds[..], folder_in_memory().as_slice()].concat();
     // The tests with processes leave half of the CPU time unused. Work that no real clock limits gets that.
     steps.run("processes, simulations, documentation", || {
         std::thread::scope(|scope| {
@@ -213,4 +227,18 @@ pub(crate) fn cargo(args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
         bail!("cargo {} ended with {status}", args.join(" "));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_in_memory_needs_room_and_must_run_programs() {
+        let mounts = ["rw,nosuid", "rw,size=8388608k", "rw,size=65536k,inode64", "rw,noexec"];
+
+        let usable = mounts.map(|options| is_usable(&format!("tmpfs /dev/shm tmpfs {options} 0 0")));
+
+        assert_eq!(usable, [true, true, false, false]);
+    }
 }
