@@ -7,6 +7,7 @@ mod restores;
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, name_of, setup};
 use super::raft::founded_by;
+use super::uploads::{SHARD_SIZES, Uploads, root};
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock as _;
@@ -15,6 +16,7 @@ use cluster_types::follow::{Edition, Followed, Rank};
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, Condition, Edit, Owner, PeerId, Pin, PinMode, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
+use std::sync::Arc;
 use std::time::Duration;
 
 const PATH: &str = "/ipns/example.test";
@@ -630,4 +632,31 @@ fn options_with_which_two_sides_of_a_partition_follow_a_name_combine_until_it_is
     follow(1, 1, expiring);
     cluster.run(180);
     assert_eq!(terms(3), (false, 1, 1));
+}
+
+#[test]
+fn a_version_whose_content_was_added_in_shards_at_the_same_time_keeps_no_earlier_one() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    let follow = |version: Cid, holder: usize| {
+        cluster.peers[0].daemon.world().paths.insert(PATH.into(), version);
+        let mut options = PinOptions { user_allocations: Some(vec![cluster.id(holder)]), ..PinOptions::default() };
+        Followed { keep: 2, ..Followed::default() }.set(&mut options, PATH);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+        cluster.run(60);
+    };
+    follow(cid(1), 1);
+    follow(cid(2), 0);
+    cluster.net.partition(&[&[name_of(0)], &[name_of(1), name_of(2)]]);
+    cluster.run(60);
+    follow(root(1), 0);
+    let uploads = Uploads::with(cluster.peers.iter().map(|peer| Arc::clone(&peer.daemon)).collect());
+    let adder = cluster.peers[2].adder();
+    let in_shards = PinOptions { shard_size: SHARD_SIZES[0], ..PinOptions::default() };
+    cluster.ask(2, |_| async move { uploads.add(adder, 1, in_shards, true).await }).expect("added");
+    cluster.net.heal();
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    follow(cid(3), 0);
+
+    assert_eq!(pinned(&cluster), [2, 3]);
 }
