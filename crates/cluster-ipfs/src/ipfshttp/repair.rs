@@ -187,7 +187,7 @@ impl IpfsHttp {
         let Some(fetched) = in_time(&*self.clock, stall, self.daemon.call(&call, Duration::ZERO)).await else {
             return Err(ConnectorError::Stalled(format!(
                 "the block {cid} is damaged or missing, and no other daemon sent it within {} s \
-                 (start a peer that has it, or add the content again)",
+                 (start a peer that has it, add the content again, or restart the daemon if the file is back)",
                 stall.as_secs()
             )));
         };
