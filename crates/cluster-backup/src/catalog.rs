@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use cluster_types::{Cid, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -61,13 +62,14 @@ pub(crate) struct Placed {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum Purpose<'a> {
     /// Unreliable packs are left out, and missing indexes are written.
     Backup,
     /// Unreliable packs come last, with the blocks that they can still have.
     Read,
-    /// The same, and the blocks of cut and missing packs that their indexes can rebuild.
-    Restore,
+    /// The same, and the blocks of cut and missing packs that their indexes can rebuild. These packs are suspect, and can lack
+    /// their marks: another cluster's location gets none.
+    Restore(&'a BTreeSet<String>),
 }
 
 impl Catalog {
@@ -82,11 +84,13 @@ impl Catalog {
         })
     }
 
-    pub(crate) async fn load(job: &Job, purpose: Purpose) -> Result<Self> {
+    pub(crate) async fn load(job: &Job, purpose: Purpose<'_>) -> Result<Self> {
         let mut catalog = Self::empty(job)?;
         let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
+        let is_restore = matches!(purpose, Purpose::Restore(_));
+        let is_suspect = |name: &String| matches!(purpose, Purpose::Restore(suspects) if suspects.contains(name));
         let (mut unreliable, others): (Vec<_>, Vec<_>) =
-            packs.into_iter().partition(|(name, _)| retired.contains_key(name));
+            packs.into_iter().partition(|(name, _)| retired.contains_key(name) || is_suspect(name));
         let read = async |pack: (String, Listed)| read_index(job, &pack.0).await.map(|index| (pack, index));
         let mut indexes = stream::iter(others).map(read).buffered(SMALL_AT_ONCE);
         while let Some(((name, listed), index)) = indexes.try_next().await? {
@@ -110,7 +114,7 @@ impl Catalog {
                 let remains = job.bucket.remains(&pack::path(&name), size, index.content_bytes()).await;
                 let left;
                 (size, left) = job.unless_damaged(remains).await?.unwrap_or((size, size));
-                let is_rebuilt = |entry: &Entry| purpose == Purpose::Restore && entry.rebuilt().is_some();
+                let is_rebuilt = |entry: &Entry| is_restore && entry.rebuilt().is_some();
                 index.entries.retain(|entry| entry.range().end <= left || is_rebuilt(entry));
             } else if index.entries.is_empty() {
                 catalog.unknown_pack = Some(pack::path(&name));
@@ -118,7 +122,7 @@ impl Catalog {
             let pack = Pack { size, is_unreliable: true, is_damaged, ..Pack::listed(name, listed) };
             catalog.add_listed(pack, &index.entries)?;
         }
-        if purpose == Purpose::Restore {
+        if is_restore {
             catalog.add_missing(job).await?;
         }
         Ok(catalog)
@@ -166,10 +170,6 @@ impl Catalog {
     /// The first place of a block.
     pub(crate) fn get(&self, cid: Cid) -> Result<Option<Placed>> {
         self.get_copy(cid, 0)
-    }
-
-    pub(crate) async fn read_any_copy(&self, job: &Job, cid: Cid) -> Result<Option<Bytes>> {
-        self.read_other_copy(job, cid, u32::MAX).await
     }
 
     /// Reads a block from any pack but this one, and reports those at which that fails. Last, it tries to rebuild it.
@@ -284,7 +284,7 @@ pub(crate) fn is_as_listed(job: &Job, index: &Index, listed: Listed) -> bool {
 }
 
 /// `None`: the pack is damaged or unreadable too, or was just removed.
-async fn rebuild_index(job: &Job, name: &str, listed: Listed, purpose: Purpose) -> Result<Option<Vec<Entry>>> {
+async fn rebuild_index(job: &Job, name: &str, listed: Listed, purpose: Purpose<'_>) -> Result<Option<Vec<Entry>>> {
     let plain = match job.bucket.read(&pack::path(name)).await {
         Err(Error::Unreadable { .. }) => return Ok(None),
         read => read?.unwrap_or_default(),

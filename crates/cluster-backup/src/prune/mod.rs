@@ -13,8 +13,9 @@ use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
 use crate::walk::Walk;
 use crate::{nodes, pack};
+use cluster_core::pinset::sharded;
 use cluster_types::backup::{BackupReport, BackupState};
-use cluster_types::{StateEntry, Timestamp};
+use cluster_types::{Pin, PinType, StateEntry, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -185,7 +186,7 @@ fn written_at(backup: &Stored, catalog: &Catalog) -> Timestamp {
 async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table> {
     let mut needed = Table::new(&job.scratch)?;
     let mut whole = Table::new(&job.scratch)?;
-    let (missing, missing_packs) = blocks_of_missing_packs(job).await?;
+    let (away, away_packs) = blocks_that_are_away(job, catalog).await?;
     for backup in backups {
         let absent = Absent::read(job, backup).await?;
         // If its manifest is damaged, its lists still say what can be restored.
@@ -196,29 +197,21 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                 if whole.get(&key)?.is_some() {
                     continue;
                 }
-                let mut walk = Walk::new(catalog, &pin);
-                let mut was_saved = false;
-                while let Some((cid, block)) = walk.next().await? {
-                    let Some(block) = block else {
-                        was_saved |= missing.get(&catalog::key(&cid))?.is_some();
-                        walk.lacks(cid, "is not in the backup");
-                        continue;
-                    };
-                    walk.follow(&block);
-                    if needed.insert(&catalog::key(&block.entry.cid), Default::default())? {
-                        catalog.need(&block);
-                    }
+                let (lack, mut was_saved) = mark_pin(catalog, &pin, &mut needed, &away).await?;
+                if lack.is_some() && pin.kind == PinType::Meta {
+                    // Without the node of a shard, a restore begins at the root.
+                    was_saved |= mark_pin(catalog, &sharded::as_whole(&pin), &mut needed, &away).await?.1;
                 }
-                let loss = match walk.lack() {
+                let loss = match &lack {
                     None => whole.insert(&key, Default::default()).map(|_| None)?,
                     Some(_) if manifest::lacks_content(file) => absent.loss(catalog, &pin).await?,
-                    lack => lack,
+                    lack => lack.clone(),
                 };
                 if let Some(loss) = loss {
                     let problem = format!("lacks content of {}, so nothing was pruned: {loss}", pin.cid);
                     return Err(Error::damaged(format!("the backup {}", backup.id), problem));
                 }
-                if let Some(unknown) = catalog.unknown_pack.as_ref().filter(|_| walk.lack().is_some()) {
+                if let Some(unknown) = catalog.unknown_pack.as_ref().filter(|_| lack.is_some()) {
                     return Err(Error::Invalid(format!(
                         "nothing was pruned, because {unknown} cannot be read, and can have what {} lacks (make it readable, or \
                          accept its loss by deleting it and its file in `index`)",
@@ -226,9 +219,9 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
                     )));
                 }
                 if was_saved {
-                    let names = Vec::from_iter(missing_packs.iter().take(3).map(|name| pack::path(name))).join(", ");
+                    let names = Vec::from_iter(away_packs.iter().take(3).map(|name| pack::path(name))).join(", ");
                     return Err(Error::Invalid(format!(
-                        "nothing was pruned, because {} needs a CAR file that is missing, such as {names} (put it back, or accept \
+                        "nothing was pruned, because {} needs a CAR file that is missing or cut, such as {names} (put it back, or accept \
                          its loss by deleting its file in `index`)",
                         pin.cid
                     )));
@@ -239,15 +232,42 @@ async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table
     Ok(needed)
 }
 
-/// The blocks that an index lists whose pack is missing, and those packs. A backup that was made meanwhile lacks them, and will need what is
-/// below them when they are back.
-async fn blocks_of_missing_packs(job: &Job) -> Result<(Table, Vec<String>)> {
-    let missing = pack::list_with_missing(&job.bucket).await?.1;
-    let mut blocks = Table::new(&job.scratch)?;
-    for name in &missing {
-        for entry in catalog::read_index(job, name).await?.unwrap_or_default().entries {
-            blocks.insert(&catalog::key(&entry.cid), Default::default())?;
+/// Returns what the pin lacks, and whether one of these blocks is only `away`.
+async fn mark_pin(catalog: &Catalog, pin: &Pin, needed: &mut Table, away: &Table) -> Result<(Option<String>, bool)> {
+    let mut walk = Walk::new(catalog, pin);
+    let mut was_saved = false;
+    while let Some((cid, block)) = walk.next().await? {
+        let Some(block) = block else {
+            was_saved |= away.get(&catalog::key(&cid))?.is_some();
+            walk.lacks(cid, "is not in the backup");
+            continue;
+        };
+        walk.follow(&block);
+        if needed.insert(&catalog::key(&block.entry.cid), Default::default())? {
+            catalog.need(&block);
         }
     }
-    Ok((blocks, missing))
+    Ok((walk.lack(), was_saved))
+}
+
+/// The blocks that only an index lists, and their packs. A backup that was made meanwhile lacks them, and will need what is below
+/// them when they are back. Of a cut pack, only those with links count: a prune keeps its other blocks by rewriting it.
+async fn blocks_that_are_away(job: &Job, catalog: &Catalog) -> Result<(Table, Vec<String>)> {
+    let missing = pack::list_with_missing(&job.bucket).await?.1;
+    let damaged = Vec::from_iter(catalog.packs().iter().filter(|pack| pack.is_damaged).map(|pack| pack.name.clone()));
+    let mut blocks = Table::new(&job.scratch)?;
+    let mut packs = Vec::new();
+    for (name, is_missing) in missing.into_iter().map(|it| (it, true)).chain(damaged.into_iter().map(|it| (it, false)))
+    {
+        let mut has_any = false;
+        for entry in catalog::read_index(job, &name).await?.unwrap_or_default().entries {
+            let has_links = entry.links.as_ref().is_some_and(|links| !links.is_empty());
+            if (is_missing || has_links) && catalog.get(entry.cid)?.is_none() {
+                blocks.insert(&catalog::key(&entry.cid), Default::default())?;
+                has_any = true;
+            }
+        }
+        packs.extend(has_any.then_some(name));
+    }
+    Ok((blocks, packs))
 }

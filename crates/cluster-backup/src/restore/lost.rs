@@ -33,7 +33,7 @@ pub(crate) async fn run(
         return Err(Error::Invalid("there is no backup (check backup.location)".into()));
     }
     job.accept();
-    let catalog = Catalog::load(job, Purpose::Restore).await?;
+    let catalog = Catalog::load(job, Purpose::Restore(&history.read().await?.all_suspects())).await?;
     let restorer = Restorer {
         job,
         rpc,

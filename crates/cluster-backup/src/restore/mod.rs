@@ -67,7 +67,8 @@ pub(crate) async fn run(
     let caught_up = rpc.call::<Cluster::CatchUpWithAll>(Target::Local, ()).await;
     // Users come first, so that no pin is open to everybody in between.
     records::restore(job, rpc, backup, (order, options), is_search(order)).await?;
-    let Met { has_met_existing, has_skipped } = restore_pins(job, (rpc, adder), backup, files, order).await?;
+    let catalog = Catalog::load(job, Purpose::Restore(&history.read().await?.all_suspects())).await?;
+    let Met { has_met_existing, has_skipped } = restore_pins(job, (rpc, adder), catalog, backup, files, order).await?;
     if !is_search(order) {
         node::announce(job, &survey.backups, later).await?;
     }
@@ -142,12 +143,12 @@ struct Met {
 async fn restore_pins(
     job: &Job,
     (rpc, adder): (&Rpc, &dyn Adder),
+    catalog: Catalog,
     backup: &Stored,
     files: Vec<&str>,
     order: &RestoreOrder,
 ) -> Result<Met> {
     let has_skipped = &Cell::new(false);
-    let catalog = Catalog::load(job, Purpose::Restore).await?;
     let claims = Claims::new(job, rpc)?;
     let versions = Versions::of_backup(job, backup).await?;
     let restorer = Restorer {

@@ -53,7 +53,7 @@ pub(crate) async fn run(
     for key in &saved.keys {
         restore_key(job, node, key, order.is_dry_run).await;
     }
-    let catalog = Catalog::load(job, Purpose::Restore).await?;
+    let catalog = Catalog::load(job, Purpose::Restore(&history.read().await?.all_suspects())).await?;
     for files in &saved.files {
         let pin = nodes::files_pin(peer, files);
         if let Some(error) = restore_files((job, &catalog), (node, adder), history.me, &pin, order.is_dry_run).await? {

@@ -1,11 +1,12 @@
 //! Objects change, shrink and vanish.
 
-use super::world::{AWAITED, World, block, pin};
+use super::world::{AWAITED, World, block, blocks_of, pin};
 use crate::catalog::{Catalog, Purpose};
 use crate::manifest::{self, MANIFEST, STARTED};
 use crate::retention::Retention;
 use crate::{index, pack, verify};
 use cluster_types::backup::BackupState::{Complete, Damaged, Incomplete};
+use cluster_types::{Cid, Pin, PinType};
 
 async fn backed_up() -> World {
     let world = World::with(&[1, 2, 3, 4]);
@@ -266,6 +267,72 @@ async fn no_prune_removes_the_rest_of_an_incomplete_pin_of_which_a_pack_is_away(
     assert!(world.prune(1).await.is_err());
 
     assert_eq!((world.names("packs").await, world.names("index").await), before);
+}
+
+/// Makes two backups, and then the cluster loses all content. Returns the packs of the second. A lost pin makes each incomplete.
+async fn with_leaves_saved_first(world: &World, first: Vec<Pin>, last: Pin) -> Vec<String> {
+    *world.pins.borrow_mut() = [first, vec![pin(9)]].concat();
+    world.create(1).await.unwrap();
+    let before = world.names(pack::FOLDER).await;
+    *world.pins.borrow_mut() = vec![last, pin(9)];
+    assert_eq!(world.create(1).await.unwrap().state, Incomplete);
+    world.blocks.borrow_mut().clear();
+    world.names(pack::FOLDER).await.into_iter().filter(|name| !before.contains(name)).collect()
+}
+
+async fn has_leaves(world: &World) -> bool {
+    let catalog = Catalog::load(&world.job(0).0, Purpose::Read).await.unwrap();
+    blocks_of(1)[1..].iter().all(|(cid, _)| catalog.get(*cid).unwrap().is_some())
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_prune_removes_the_blocks_below_one_that_is_cut_off() {
+    let world = World::with(&[1]);
+    let leaves = Vec::from_iter(blocks_of(1)[1..].iter().map(|(cid, _)| Pin::new(*cid, Default::default())));
+    for name in with_leaves_saved_first(&world, leaves, pin(1)).await {
+        world.change(&name, Vec::clear).await;
+    }
+    world.create(1).await.unwrap();
+
+    let refusal = world.prune(1).await.unwrap_err().to_string();
+
+    assert!(refusal.contains("missing or cut") && has_leaves(&world).await, "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_keeps_what_the_root_of_sharded_content_reaches_if_its_shards_are_lost() {
+    let world = World::with(&[1]);
+    let shard = dag::shard::node(&Vec::from_iter(blocks_of(1).iter().map(|(cid, _)| **cid)));
+    let list = dag::shard::node(&[shard.cid]);
+    let root = Pin { kind: PinType::Meta, reference: Some(Cid(list.cid)), max_depth: 0, ..pin(1) };
+    world.blocks.borrow_mut().extend([shard, list].map(|node| (Cid(node.cid), node.data)));
+    for name in with_leaves_saved_first(&world, vec![pin(1)], root).await {
+        world.bucket(0).delete(&index::path(pack::name_in(&name).unwrap())).await.unwrap();
+        world.bucket(0).delete(&name).await.unwrap();
+    }
+    world.create(1).await.unwrap();
+
+    world.prune(1).await.unwrap();
+
+    assert!(has_leaves(&world).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_searches_a_suspect_pack_that_has_no_mark() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let names = world.names(pack::FOLDER).await;
+    for name in &names {
+        world.change(name, |bytes| bytes[1..].rotate_left(1)).await;
+    }
+    let suspects = names.iter().filter_map(|name| pack::name_in(name)).map(str::to_owned).collect();
+    let job = world.job(0).0;
+
+    let catalog = Catalog::load(&job, Purpose::Restore(&suspects)).await.unwrap();
+
+    for (cid, data) in blocks_of(1) {
+        assert_eq!(catalog.read_other_copy(&job, cid, u32::MAX).await.unwrap(), Some(data));
+    }
 }
 
 #[tokio::test(start_paused = true)]
