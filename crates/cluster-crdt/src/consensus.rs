@@ -205,12 +205,17 @@ impl CrdtConsensus {
     fn start_notes(&self, tasks: &TaskScope) {
         let (pubsub, topic) = (Arc::clone(&self.parts.pubsub), self.notes_topic());
         let (trust, me) = (Arc::clone(&self.trust), self.parts.me);
-        let mut messages = pubsub.subscribe(&topic, Arc::new(move |peer| *peer == me || trust.read().includes(peer)));
+        let accepts: Accepts = Arc::new(move |peer| *peer == me || trust.read().includes(peer));
+        let mut messages = pubsub.subscribe(&topic, Arc::clone(&accepts));
         let notes = Arc::clone(&self.notes);
+        let shared = Arc::clone(&self.shared);
         tasks.spawn_until_stopped("crdt-members", async move {
             let mut complaint = Rarely::default();
+            shared.wait_to_take_changes().await;
             while let Some(message) = messages.next().await {
-                if let Err(error) = notes.hear(&message.data)
+                // The trust of its sender can have ended while it waited.
+                if accepts(&message.from)
+                    && let Err(error) = notes.hear(&message.data)
                     && complaint.may_log()
                 {
                     tracing::warn!(peer = %message.from, %error, "cannot apply a membership update from a peer");

@@ -93,15 +93,13 @@ impl Folder {
         write_file(&path, &String::from_iter([first.as_str()].into_iter().chain(others).flat_map(|line| [line, "\n"])))
     }
 
-    /// Removes the notes about removed peers from the file of peer addresses.
-    ///
-    /// # Errors
-    /// When a system call fails.
-    pub fn forget_removed_peers(&self, file: &str) -> io::Result<()> {
-        let path = self.peerstore(file);
-        let text = read_text_file(&path).unwrap_or_default();
-        let others = text.lines().filter(|line| !line.trim().starts_with(cluster_net::REMOVED_LINE));
-        write_file(&path, &String::from_iter(others.flat_map(|line| [line, "\n"])))
+    /// Returns the peers that the file of peer addresses notes as removed.
+    #[must_use]
+    pub fn removed_in(&self, file: &str) -> BTreeSet<PeerId> {
+        let text = read_text_file(self.peerstore(file)).unwrap_or_default();
+        text.lines()
+            .filter_map(|line| line.trim().strip_prefix(cluster_net::REMOVED_LINE)?.trim().parse().ok())
+            .collect()
     }
 
     /// Replaces the peers in the file of peer addresses. Returns the path of the file.

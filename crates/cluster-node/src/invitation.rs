@@ -1,4 +1,4 @@
-//! Both ends of an invitation: a new machine names its peer, and gets the keys of `service.json` that all members share.
+//! Both ends of an invitation: a new machine names its peer and those that it has removed, and gets the keys of `service.json` that all members share.
 
 use self::NotAdmitted::{Refused, Unanswered};
 use crate::config::{Configuration, RaftConfig, Secret};
@@ -38,16 +38,22 @@ const NOT_OPEN: &str =
     "the invitation was used or has expired, or its peer was restarted (run `ipfs-cluster-ctl peers invite` again)";
 
 impl Membership {
-    /// Uses an invitation of the member at this address for a peer.
+    /// Uses an invitation of the member at this address for a peer, which has `removed` these others.
     ///
     /// # Errors
     /// As [`NotAdmitted`] says.
-    pub async fn claim(member: &Multiaddr, code: &str, peer: PeerId) -> Result<Self, NotAdmitted> {
+    pub async fn claim(
+        member: &Multiaddr,
+        code: &str,
+        peer: PeerId,
+        removed: &BTreeSet<PeerId>,
+    ) -> Result<Self, NotAdmitted> {
         let bytes = Secret::parse(code).ok().and_then(|code| code.bytes().copied());
         let key = bytes.and_then(|bytes| Keypair::ed25519_from_bytes(bytes).ok());
         let key =
             key.ok_or_else(|| Refused("an invitation has 64 hexadecimal digits (copy the whole command)".into()))?;
-        let answer = cluster_transport::visit(member, &key, &peer.to_string()).await.map_err(|error| match error {
+        let question = Vec::from_iter([&peer].into_iter().chain(removed).map(PeerId::to_string)).join(" ");
+        let answer = cluster_transport::visit(member, &key, &question).await.map_err(|error| match error {
             VisitError::Unreachable(_) => {
                 Unanswered(format!("{error} (check that the peer runs, and that its port is open)"))
             }
@@ -123,13 +129,12 @@ impl Inviter {
         Self { rpc, membership }
     }
 
-    async fn admit(&self, guest: PeerId, peer: &str) -> Result<Membership, NotAdmitted> {
+    async fn admit(&self, guest: PeerId, question: &str) -> Result<Membership, NotAdmitted> {
         // Anybody can send this, and decoding base58 takes the square of its length.
-        let peer = Some(peer)
-            .filter(|text| text.len() < 128)
-            .and_then(|text| text.parse().ok())
-            .ok_or_else(|| Refused("invalid peer ID".into()))?;
-        match self.rpc.call::<Cluster::Admit>(Target::Local, (guest, peer)).await {
+        let parse = |word: &str| Some(word).filter(|word| word.len() < 128)?.parse::<PeerId>().ok();
+        let ids: Vec<PeerId> = question.split(' ').map(parse).collect::<Option<_>>().unwrap_or_default();
+        let (&peer, removed) = ids.split_first().ok_or_else(|| Refused("invalid peer ID".into()))?;
+        match self.rpc.call::<Cluster::Admit>(Target::Local, (guest, peer, removed.to_vec())).await {
             Ok(true) => {
                 let standing = self.rpc.call::<Accounts::StandingOf>(Target::Local, peer).await;
                 let has_users = standing.map_err(|error| Refused(error.message))?.has_users;

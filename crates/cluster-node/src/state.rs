@@ -189,6 +189,18 @@ impl Offline {
             .any(|record| matches!(record, StateEntry::Record(key, _) if is_policy(key))))
     }
 
+    /// Returns the peers whose trust the records have ended.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn removed_peers(&self) -> Result<BTreeSet<PeerId>, OfflineError> {
+        let records = self.pinset()?.records()?.into_iter().filter_map(|entry| match entry {
+            StateEntry::Record(key, value) => Some((key, value)),
+            _ => None,
+        });
+        Ok(RecordedTrust::of(&records.collect()).ended)
+    }
+
     /// Returns the pinset with all acknowledged changes.
     fn pinset(&self) -> Result<Pinset, OfflineError> {
         match &self.raft {

@@ -17,6 +17,7 @@ pub trait Invitations: Send + Sync + 'static {
     /// Whether any guest is expected.
     async fn expects_guests(&self) -> bool;
 
-    /// Ends the invitation of a guest, and makes all members trust its peer. Returns false if it is not expected.
-    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError>;
+    /// Ends the invitation of a guest, and makes all members trust its peer. Returns false if it is not expected. It fails
+    /// if that peer has `removed` a member.
+    async fn admit(&self, guest: PeerId, peer: PeerId, removed: Vec<PeerId>) -> Result<bool, ClusterError>;
 }

@@ -275,7 +275,7 @@ rpc_table! {
         /// Whether any guest is expected.
         Closed unary ExpectsGuests (()) -> bool = |c, ()| c.invitations.expects_guests().map(Ok::<_, RpcError>);
         /// Ends the invitation of a guest, and makes all members trust its peer.
-        Closed unary Admit ((PeerId, PeerId)) -> bool = |c, (guest, peer)| c.invitations.admit(guest, peer);
+        Closed unary Admit ((PeerId, PeerId, Vec<PeerId>)) -> bool = |c, (guest, peer, removed)| c.invitations.admit(guest, peer, removed);
         /// Moves the pins of a peer to others, and removes the peer from the cluster.
         Trusted unary PeerRemove (PeerId) -> () = |c, peer| c.members.peer_remove(peer);
         /// Changes whether this peer is draining.

@@ -98,7 +98,7 @@ impl Accounts for MainCluster {
     }
 
     fn removed_peers(&self) -> Result<Vec<PeerId>, ClusterError> {
-        Ok(Vec::from_iter(&self.recorded_trust()?.ended | &self.parts.network.notes().removed))
+        Ok(Vec::from_iter(&self.recorded_trust()?.ended | &self.noted_removals()))
     }
 
     fn lacks_users(&self) -> Result<bool, ClusterError> {

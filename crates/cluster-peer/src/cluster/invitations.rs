@@ -51,12 +51,13 @@ impl Invitations for MainCluster {
         !self.expected_guests().is_empty()
     }
 
-    async fn admit(&self, guest: PeerId, peer: PeerId) -> Result<bool, ClusterError> {
+    async fn admit(&self, guest: PeerId, peer: PeerId, removed: Vec<PeerId>) -> Result<bool, ClusterError> {
         let Some(expected) = self.expected_guests().remove(&guest) else { return Ok(false) };
         if self.login_records(&expected.by).await? != expected.account {
             return Ok(false);
         }
-        if let Err(refusal) = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer)) {
+        let checked = self.pin_log.check_writable().and_then(|()| self.refuse_if_expelled(&peer));
+        if let Err(refusal) = checked.and_then(|()| self.refuse_removals_of_members(&removed)) {
             self.expected_guests().insert(guest, expected);
             return Err(refusal);
         }
@@ -91,6 +92,21 @@ impl MainCluster {
             return Ok(());
         }
         Err(ClusterError::Invalid(RecordedTrust::refusal(*peer)))
+    }
+
+    /// Either this peer has missed such a removal, or the guest has made it after its own. Only the operator knows which.
+    fn refuse_removals_of_members(&self, removed: &[PeerId]) -> Result<(), ClusterError> {
+        let trust = self.recorded_trust()?;
+        let ended = &trust.ended | &self.removed_without_record();
+        let is_member =
+            |peer: &&PeerId| **peer == self.parts.rpc.me() || trust.given.contains(peer) && !ended.contains(peer);
+        let Some(member) = removed.iter().find(is_member) else { return Ok(()) };
+        Err(ClusterError::Invalid(format!(
+            "this peer has removed {}, which is a member there. If that must stay removed, run `ipfs-cluster-ctl peers rm` there \
+             first. Otherwise run `state export` and `state cleanup` here, delete the line `# removed {member}` in `peerstore`, \
+             repeat this command, and add the pins with `pin add --extend -f`",
+            self.roster.title(member)
+        )))
     }
 
     /// The peers that any member has begun to [expel](Self::expel).

@@ -102,7 +102,7 @@ use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, SetOnce, watch};
 
 /// The version that clients and other peers see: the version of the reference whose API and protocols this peer
 /// implements.
@@ -184,7 +184,7 @@ pub struct MainCluster {
     /// The peers that this one has joined without a pinset, until they have said whether they lack users.
     unasked: Mutex<BTreeSet<PeerId>>,
     /// The peers whose trust has ended by the word of other members at the start.
-    said_removed: OnceLock<Result<BTreeSet<PeerId>, Box<cluster_core::removals::Conflict>>>,
+    said_removed: SetOnce<Result<BTreeSet<PeerId>, Box<cluster_core::removals::Conflict>>>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
     /// Held during a purge.
@@ -287,7 +287,7 @@ impl MainCluster {
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             unasked: Mutex::default(),
-            said_removed: OnceLock::new(),
+            said_removed: SetOnce::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),
             daemon_answers: AtomicBool::new(false),

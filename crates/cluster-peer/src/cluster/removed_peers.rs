@@ -37,10 +37,24 @@ impl MainCluster {
 
     /// The removed peers whose records this one can have lost, or have yet to receive.
     pub(super) fn removed_without_record(&self) -> BTreeSet<PeerId> {
-        let mut peers = self.parts.network.notes().removed;
+        let mut peers = self.noted_removals();
         peers.extend(self.said_removed.get().into_iter().flatten().flatten());
         peers.remove(&self.parts.rpc.me());
         peers
+    }
+
+    /// With raft, only the log says who is a member. A note can be from a cluster that was given up.
+    pub(super) fn noted_removals(&self) -> BTreeSet<PeerId> {
+        match self.parts.consensus.leadership() {
+            Leadership::EveryPeer => self.parts.network.notes().removed,
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Whether a member can say that this peer was removed. A removed one cannot, nor any during a conflict.
+    pub(super) async fn can_expel(&self, member: &PeerId) -> bool {
+        let said = in_time(&*self.parts.clock, ANSWERED_WITHIN, self.said_removed.wait()).await;
+        said.is_some_and(Result::is_ok) && !self.removed_without_record().contains(member)
     }
 
     pub(super) fn removal_conflict(&self) -> Option<Problem> {
@@ -56,7 +70,7 @@ impl MainCluster {
 
     /// Writes the records again that all members have lost, as in an import. One that had missed the removal learns of it then.
     pub(super) async fn record_noted_removals(&self) -> Result<(), ClusterError> {
-        let noted = self.parts.network.notes().removed;
+        let noted = self.noted_removals();
         if noted.is_empty() || self.lacks_pinset() || self.pin_log.check_writable().is_err() {
             return Ok(());
         }

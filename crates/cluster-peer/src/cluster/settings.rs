@@ -4,7 +4,7 @@ use super::MainCluster;
 use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
-use cluster_component::component::{Basis, SharedSettings};
+use cluster_component::component::{Basis, Leadership, SharedSettings};
 use cluster_component::config::{ConfigError, Settings};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -120,9 +120,10 @@ impl MainCluster {
             let trust = self.recorded_trust()?;
             let ended = &trust.ended | &self.removed_without_record();
             self.parts.consensus.set_recorded_trust(RecordedTrust { given: trust.given.clone(), ended });
+            let is_crdt = self.parts.consensus.leadership() == Leadership::EveryPeer;
             self.parts.network.change_notes(&|notes| {
                 notes.members.extend(&trust.given);
-                notes.removed.extend(trust.ended.iter().filter(|peer| **peer != self.parts.rpc.me()));
+                notes.removed.extend(trust.ended.iter().filter(|peer| is_crdt && **peer != self.parts.rpc.me()));
                 notes.members.retain(|peer| *peer != self.parts.rpc.me() && !trust.ended.contains(peer));
             });
             if !self.config.follower_mode && self.parts.settings.load(self.state.records(Settings::PREFIX)?) {

@@ -170,6 +170,8 @@ impl MainCluster {
         {
             inquiry.received.insert(self.parts.rpc.me());
             let _its_worker_reports_it = self.load_settings();
+            // The peer that has said so can be in another cluster.
+            inquiry.standing.is_untrusted &= self.refuse_if_expelled(&self.parts.rpc.me()).is_err();
         }
         inquiry.standing.lacks_records = inquiry.received.is_empty() && has_leader();
         inquiry.sponsors = Some(BTreeSet::new());
@@ -195,10 +197,15 @@ impl MainCluster {
         if !is_starting && !inquiry.standing.is_untrusted && self.is_accepted(inquiry) {
             asked.clear();
         }
-        let replies = join_all(asked.iter().map(|peer| self.ask_for_records(*peer))).await;
+        let ask = async |peer: &PeerId| match self.ask_for_records(*peer).await {
+            Reply::Refused(said) if said.is_expelled && !self.can_expel(peer).await => Reply::Silent,
+            reply => reply,
+        };
+        let replies = join_all(asked.iter().map(ask)).await;
         inquiry.standing.lacks_records =
             is_starting && replies.iter().any(|reply| matches!(reply, Reply::Receiving { .. }));
-        let trust = self.recorded_trust().unwrap_or_default();
+        let mut trust = self.recorded_trust().unwrap_or_default();
+        trust.ended.extend(self.removed_without_record());
         inquiry.standing.is_invited = trust.given.contains(&self.parts.rpc.me());
         let refusals =
             replies.iter().filter(|reply| matches!(reply, Reply::Refused(said) if !said.lacks_records)).count();

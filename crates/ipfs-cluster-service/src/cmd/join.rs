@@ -12,6 +12,7 @@ use cluster_node::invitation::{Membership, NotAdmitted};
 use cluster_node::probe::{self, NoMember};
 use cluster_node::state::Offline;
 use cluster_types::{Multiaddr, PeerId};
+use std::collections::BTreeSet;
 
 /// A member that has answered, and its secret.
 pub(super) struct Contact {
@@ -45,14 +46,27 @@ pub(super) fn claim(
     member: &Multiaddr,
     code: &str,
     known: &[PeerId],
+    removed: &BTreeSet<PeerId>,
 ) -> Result<Option<Membership>, Failure> {
     let me = daemon::load_identity(folder)?.id();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(JOINING)?;
-    match runtime.block_on(Membership::claim(member, code, me)) {
+    match runtime.block_on(Membership::claim(member, code, me, removed)) {
         Err(NotAdmitted::Unanswered(_)) if peer_id_of(member).is_some_and(|peer| known.contains(&peer)) => Ok(None),
         Err(error) => Err(Failure::of(format!("joining {member}"), error)),
         Ok(membership) => membership.close_ports(folder).doing(JOINING).map(|()| Some(membership)),
     }
+}
+
+/// The removals that a peer would bring into a cluster.
+pub(super) fn removed_peers(folder: &Folder, configuration: &Configuration) -> Result<BTreeSet<PeerId>, Failure> {
+    if configuration.raft.is_some() {
+        return Ok(BTreeSet::new());
+    }
+    let mut removed = folder.removed_in(&configuration.cluster.peerstore_file);
+    if cluster_node::datastore::exists(configuration, folder) {
+        removed.extend(Offline::open(configuration, folder).and_then(|state| state.removed_peers()).doing(JOINING)?);
+    }
+    Ok(removed)
 }
 
 /// Call this before a peer joins another cluster. The settings of a trial would replace those there, and its admins get in.

@@ -79,10 +79,9 @@ fn use_invitation(
         if !force && !peer_id_of(member).is_some_and(|peer| known.contains(&peer)) {
             join::refuse_own_policy(folder, &configuration)?;
         }
-        if let Some(membership) = join::claim(folder, member, code, &Vec::from_iter(known))? {
+        let removed = join::removed_peers(folder, &configuration)?;
+        if let Some(membership) = join::claim(folder, member, code, &Vec::from_iter(known), &removed)? {
             membership.share_trust(folder, &configuration).doing(daemon::JOINING)?;
-            // It can have removed members while it was removed itself.
-            folder.forget_removed_peers(&configuration.cluster.peerstore_file).doing(daemon::JOINING)?;
             environment.set(secret::VARIABLE, membership.secret.to_text());
         }
         return Ok(());
@@ -91,7 +90,10 @@ fn use_invitation(
     let (mut configuration, files, _) = new_configuration(args, None, environment)?;
     configuration.validate().doing("generating default configuration")?;
     init::ensure_identity(folder)?;
-    join::claim(folder, member, code, &[])?.into_iter().for_each(|membership| membership.apply(&mut configuration));
+    let removed = folder.removed_in(&configuration.cluster.peerstore_file);
+    join::claim(folder, member, code, &[], &removed)?
+        .into_iter()
+        .for_each(|membership| membership.apply(&mut configuration));
     join::remember(folder, &configuration, member.clone())?;
     init::write_with(folder, &configuration, &files)
 }

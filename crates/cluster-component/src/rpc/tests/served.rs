@@ -268,7 +268,7 @@ component! {
     later invite(PeerId, std::time::Duration) -> Answer<()>;
     later end_invitations(String) -> ();
     later expects_guests() -> bool;
-    later admit(PeerId, PeerId) -> Answer<bool>;
+    later admit(PeerId, PeerId, Vec<PeerId>) -> Answer<bool>;
 }
 
 component! {

@@ -36,7 +36,10 @@ impl Guests {
         scheduler.note(|| format!("peer {at} {} a guest", if removes { "removes" } else { "invites" }));
         peers[at].serve(scheduler, async move {
             if !removes {
-                drop((cluster.invite(guest, Duration::from_secs(60)).await, cluster.admit(guest, guest).await));
+                drop((
+                    cluster.invite(guest, Duration::from_secs(60)).await,
+                    cluster.admit(guest, guest, Vec::new()).await,
+                ));
             } else if cluster.peer_remove(guest).await.is_ok() {
                 removed_at.lock().push(at);
             }
@@ -75,7 +78,7 @@ fn invite(cluster: &Cluster, at: usize) -> PeerId {
 }
 
 fn admits(cluster: &Cluster, at: usize, guest: PeerId, number: usize) -> bool {
-    cluster.ask(at, |c| async move { c.admit(guest, name_of(number)).await }) == Ok(true)
+    cluster.ask(at, |c| async move { c.admit(guest, name_of(number), Vec::new()).await }) == Ok(true)
 }
 
 fn trust_in(cluster: &Cluster, number: usize) -> [bool; 2] {
@@ -254,6 +257,30 @@ fn a_member_that_starts_next_to_two_that_have_removed_each_other_follows_neither
     cluster.change(2, Peer::start);
     cluster.run(120);
     assert_eq!(state(&cluster), (false, [false, true]));
+}
+
+#[test]
+fn a_removed_peer_evicts_no_member_that_starts_next_to_it() {
+    for seed in 0..10 {
+        let mut cluster = strict(seed);
+        assert!(admits(&cluster, 0, invite(&cluster, 0), 2) && admits(&cluster, 1, invite(&cluster, 1), 2));
+        cluster.run(120);
+        cluster.crash(2);
+        cluster.net.partition(&[&[name_of(0)], &[name_of(1)]]);
+        cluster.run(120);
+        for (at, other) in [(1, 0), (0, 2)] {
+            cluster.ask(at, move |c| async move { c.peer_remove(name_of(other)).await }).expect("removed");
+        }
+
+        cluster.net.heal();
+        cluster.change(2, Peer::start);
+        let standing = cluster.ask(2, |c| async move { c.await_records(Vec::new()).await });
+        cluster.run(120);
+
+        let has_left = [1, 2].map(|at| cluster.peers[at].consensus().has_left(&name_of(2)));
+        assert_eq!((standing.is_expelled, has_left), (false, [false; 2]), "seed {seed}");
+        assert!(takes_pin(&cluster, 2), "seed {seed}");
+    }
 }
 
 #[test]

@@ -333,6 +333,38 @@ fn proc_a_removal_outlives_the_datastore() {
 }
 
 #[test]
+fn proc_a_peer_that_has_removed_a_member_is_invited_only_without_that_removal() {
+    let Some(machines) = Machines::new() else { return };
+    let [first, second] = [1, 2].map(|number| Host::new(&machines, number));
+    let founder = found_without_users(&first, "crdt");
+    let joined = invited(&first, &second);
+    let id = first.run(ctl(), &["id"]).stdout.split(' ').next().expect("an ID").to_owned();
+    until_peerstore_has(&second, &format!("# member {id}"));
+    drop(founder);
+    assert_eq!(second.run(ctl(), &["peers", "rm", "--force", &id]).code, 0);
+    let note = format!("# removed {id}");
+    until_peerstore_has(&second, &note);
+    drop(joined);
+    let _founder = first.start(service(), &["up"], "").until_up();
+    let command = first.run(ctl(), &["peers", "invite"]).stdout;
+    let command = Vec::from_iter(command.split_whitespace().skip(1));
+    let is_refused = || second.run(service(), &command).stderr.contains("which is a member there");
+    let peerstore = second.service_json().with_file_name("peerstore");
+    let noted = std::fs::read_to_string(&peerstore).expect("read");
+    let write = |text: &str| std::fs::write(&peerstore, text).expect("written");
+
+    write(&noted.replace(&note, ""));
+    assert!(is_refused(), "by the record");
+    assert_eq!(second.run(service(), &["state", "cleanup", "--force"]).code, 0);
+    write(&noted);
+    assert!(is_refused(), "by the note");
+    write(&noted.replace(&note, ""));
+    let _joined = second.start(service(), &command, "").until_up();
+
+    first.until(&["health"], "ok\n", 1);
+}
+
+#[test]
 fn proc_the_peerstore_notes_the_first_user_before_its_answer() {
     let Some(machines) = Machines::new() else { return };
     let host = Host::new(&machines, 1);
