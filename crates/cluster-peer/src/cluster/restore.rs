@@ -70,12 +70,16 @@ impl MainCluster {
         if let Err(error) = logged {
             return Ok(Restored { error: error.to_string(), ..restored });
         }
-        if restored.content != Remains::Stored || holders.is_empty() {
+        if restored.content != Remains::Stored {
             return Ok(restored);
         }
-        // The pin is back, whatever fails from here on.
-        let confirmed = in_time(&*self.parts.clock, CONFIRMED_WITHIN, self.keep_parts(holders)).await;
-        restored.content = confirmed.and_then(Result::ok).unwrap_or(Remains::Unknown);
+        if !holders.is_empty() {
+            // The pin is back, whatever fails from here on.
+            let confirmed = in_time(&*self.parts.clock, CONFIRMED_WITHIN, self.keep_parts(holders)).await;
+            restored.content = confirmed.and_then(Result::ok).unwrap_or(Remains::Unknown);
+        } else if restored.peers.iter().all(|peer| self.census.is_volunteer(peer)) {
+            restored.content = Remains::Unknown;
+        }
         if restored.content != Remains::Stored {
             restored.peers.clear();
         }
@@ -114,9 +118,11 @@ impl MainCluster {
                 false => rpc.call::<IPFSConnector::KeepFound>(Target::Peer(peer), pin.clone()).await,
             };
             match is_kept {
-                Ok(true) => return Remains::Stored,
+                Ok(true) if pin.allocations.contains(&peer) || !self.census.is_volunteer(&peer) => {
+                    return Remains::Stored;
+                }
                 Ok(false) => {}
-                Err(_) => remains = Remains::Unknown,
+                Ok(true) | Err(_) => remains = Remains::Unknown,
             }
         }
         remains
