@@ -9,7 +9,7 @@ use crate::memory::PeerMemory;
 use crate::retention::Retention;
 use crate::source::{Members, NODE_READ_WITHIN};
 use crate::status::{self, INHERITED, Inherited};
-use crate::{create, listed, nodes, prune, restore, schedule, verify};
+use crate::{create, listed, manifest, nodes, prune, restore, schedule, verify};
 use async_trait::async_trait;
 use cluster_component::component::{Adder, Backups, Component, Started};
 use cluster_component::config::{Live, Settings};
@@ -92,7 +92,7 @@ pub struct BackupComponent {
 /// What a job does.
 pub(crate) enum Task {
     Ordered(BackupOrder, BackupOptions),
-    ScheduledBackup,
+    ScheduledBackup { is_early: bool },
     ScheduledCheck { share: f64 },
     ScheduledPrune,
 }
@@ -102,7 +102,7 @@ impl Task {
     fn job_kind(&self) -> Option<JobKind> {
         match self {
             Self::Ordered(order, _) => listed::kind_of(order),
-            Self::ScheduledBackup => Some(JobKind::Backup),
+            Self::ScheduledBackup { .. } => Some(JobKind::Backup),
             Self::ScheduledCheck { .. } => Some(JobKind::BackupVerify),
             Self::ScheduledPrune => Some(JobKind::Prune),
         }
@@ -310,7 +310,10 @@ impl BackupComponent {
                 self.create(job, config, history, *options).await?;
                 if history.read().await?.restore() == restore { history.set_restore(None).await } else { Ok(()) }
             }
-            Task::ScheduledBackup => self.create(job, config, history, BackupOptions::default()).await,
+            Task::ScheduledBackup { is_early } => {
+                let id = self.create(job, config, history, BackupOptions::default()).await?;
+                if *is_early { manifest::mark_as_early(&job.bucket, &id).await } else { Ok(()) }
+            }
             Task::Ordered(BackupOrder::Verify, _) => verify::run(job, history, None).await,
             Task::ScheduledCheck { share } => verify::run(job, history, Some(*share)).await,
             Task::Ordered(BackupOrder::Prune { keep, is_dry_run }, _) => {
@@ -369,13 +372,14 @@ impl BackupComponent {
         prune::run(job, history, order).await
     }
 
+    /// Returns the ID of the backup.
     async fn create(
         &self,
         job: &Job,
         config: &BackupConfig,
         history: &History<PeerMemory>,
         options: BackupOptions,
-    ) -> Result<()> {
+    ) -> Result<String> {
         let rpc = &self.parts.rpc;
         // A peer that is still receiving the pinset, or is cut off, would save a part of it as the whole.
         rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
@@ -387,7 +391,7 @@ impl BackupComponent {
         let members = if self.parts.is_follower { members.of_follower() } else { members };
         let backup = create::run(job, history, &members, options).await?;
         tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
-        Ok(())
+        Ok(backup.id)
     }
 }
 

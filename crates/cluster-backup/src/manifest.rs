@@ -20,6 +20,9 @@ pub(crate) const STARTED: &str = "started";
 /// The beginning of the name of an empty file. The number after it orders the backups, also those without a manifest.
 const SEQUENCE: &str = "sequence-";
 
+/// An empty file in a backup that the schedule has made early, to replace damaged packs.
+pub(crate) const EARLY: &str = "early";
+
 /// The beginnings of the names of files: pins with all their content, the other pins, the whole and the other versions that these replace,
 /// the blocks that the backup could not get, and records.
 pub(crate) const PINS: &str = "pins-";
@@ -267,7 +270,7 @@ pub(crate) async fn list_objects(bucket: &Bucket) -> Result<BTreeMap<String, BTr
             .is_some_and(|number| number.parse::<u64>().is_ok())
     };
     let is_ours = |file: &str| {
-        [MANIFEST, STARTED].contains(&file)
+        [MANIFEST, STARTED, EARLY].contains(&file)
             || file.strip_prefix(SEQUENCE).is_some_and(|number| number.parse::<u32>().is_ok())
             || [PINS, INCOMPLETE, VERSIONS, VERSIONS_INCOMPLETE, NODES, NODES_INCOMPLETE, ABSENT, RECORDS]
                 .into_iter()
@@ -327,6 +330,11 @@ fn check_is_usable(bucket: &Bucket, all: &[Stored]) -> Result<()> {
 pub(crate) async fn begin(bucket: &Bucket, id: &str, sequence: u64, peer: PeerId) -> Result<()> {
     bucket.put(&path(id, STARTED), peer.to_string()).await?;
     bucket.put(&path_of_sequence(id, sequence), Bytes::new()).await
+}
+
+/// Keeps a backup from taking the place of another one in the retention.
+pub(crate) async fn mark_as_early(bucket: &Bucket, id: &str) -> Result<()> {
+    bucket.put(&path(id, EARLY), Bytes::new()).await
 }
 
 /// Undoes [`begin`], so that the backup gives its cluster no claim to the location.

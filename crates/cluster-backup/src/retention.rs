@@ -21,6 +21,8 @@ pub(crate) struct Finished<'a> {
     /// When it was made.
     pub(crate) is_complete: bool,
     pub(crate) is_damaged: bool,
+    /// Whether only damage has made it due.
+    pub(crate) is_early: bool,
     /// `None`: the manifest does not say it.
     pub(crate) pins: Option<u64>,
     pub(crate) content_bytes: Option<u64>,
@@ -33,13 +35,15 @@ impl Retention {
     }
 
     /// The rules count once for all backups, and once for the complete ones. So the others replace no complete one, and still
-    /// do not pile up. `all` begin with the oldest.
+    /// do not pile up. The same holds for early ones. `all` begin with the oldest.
     pub(crate) fn kept<'a>(&self, all: &[Finished<'a>]) -> BTreeSet<&'a str> {
         however_damage_ends(all, |all| {
-            let ids = |only_complete: bool| {
-                Vec::from_iter(all.iter().rev().filter(|it| it.is_complete || !only_complete).map(|it| it.id))
+            let ids = |(only_complete, only_regular): (bool, bool)| {
+                let counts = |it: &&Finished| (it.is_complete || !only_complete) && !(it.is_early && only_regular);
+                Vec::from_iter(all.iter().rev().filter(counts).map(|it| it.id))
             };
-            [ids(true), ids(false)].iter().flat_map(|ids| self.among(ids)).collect()
+            let choices = [(true, true), (true, false), (false, true), (false, false)];
+            choices.map(ids).iter().flat_map(|ids| self.among(ids)).collect()
         })
     }
 
@@ -163,7 +167,7 @@ mod tests {
     }
 
     fn complete(id: &str) -> Finished<'_> {
-        Finished { id, is_complete: true, is_damaged: false, pins: Some(1), content_bytes: None }
+        Finished { id, is_complete: true, is_damaged: false, is_early: false, pins: Some(1), content_bytes: None }
     }
 
     fn dates(kept: BTreeSet<&str>) -> Vec<&str> {
@@ -294,6 +298,16 @@ mod tests {
                 assert!(kept(&all).is_superset(&kept(&whole)), "{incomplete:b}, without the manifest {at}");
             }
         }
+    }
+
+    #[test]
+    fn early_backups_replace_only_each_other() {
+        let ids = ids(0..6);
+        let all = Vec::from_iter(ids.iter().enumerate().map(|(at, id)| Finished { is_early: at > 2, ..complete(id) }));
+
+        let kept = Retention { last: 2, ..Retention::default() }.kept(&all);
+
+        assert_eq!(dates(kept), ["19700102", "19700103", "19700105", "19700106"]);
     }
 
     #[test]

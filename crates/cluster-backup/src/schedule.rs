@@ -5,7 +5,7 @@ use crate::component::{BackupComponent, Task};
 use crate::config::{BackupConfig, SETTING};
 use crate::history::{History, Plan, Remembered};
 use crate::memory::PeerMemory;
-use crate::status;
+use crate::status::{self, Due};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -38,13 +38,16 @@ const LOGGED_MAX: usize = 10;
 
 pub(crate) fn start(backups: Arc<BackupComponent>, tasks: &TaskScope) {
     let retries = Backoff::new(Duration::from_secs(1), LOOKED_EVERY);
-    let schedule = Schedule { backups: Arc::clone(&backups), counted_at: None, searched: None };
+    let round_at = backups.parts.clock.now().mono;
+    let schedule = Schedule { backups: Arc::clone(&backups), round_at, counted_at: None, searched: None };
     tasks.spawn_worker("backup-schedule", &backups.parts.clock, retries, Box::new(schedule));
 }
 
 /// Times are from the steady clock.
 struct Schedule {
     backups: Arc<BackupComponent>,
+    /// When this peer has ended its last round, or the schedule has begun here.
+    round_at: Duration,
     /// When the pins without a copy were counted.
     counted_at: Option<Duration>,
     /// Until when the last search of the backups for them counts, how many there were, and whether that was a repair.
@@ -111,29 +114,30 @@ impl Worker for Schedule {
         let history = this.history(&config);
         let remembered = history.read().await?;
         update_metrics(this, &remembered, &history.place);
-        let is_due = async || {
-            Ok::<_, ClusterError>(status::is_due(
-                &history.read().await?,
-                &history.place,
-                this.now(),
-                config.interval.get(),
-            ))
-        };
+        let interval = config.interval.get();
+        let due =
+            async || Ok::<_, ClusterError>(status::due(&history.read().await?, &history.place, this.now(), interval));
         if !update_plans(this, &config, &history, &remembered).await? {
+            self.round_at = this.parts.clock.now().mono;
             return Ok(Step::Skipped);
         }
         if let Err(error) = self.look_for_lost(&config, &history).await {
             tracing::warn!(%error, "cannot look for lost content in the backups");
         }
-        if !is_due().await? || !is_my_turn(this, &history.place).await? {
+        // Backups on request postpone those of the schedule, and must not do that to its checks and prunes.
+        let is_upkeep_due = this.parts.clock.now().mono.saturating_sub(self.round_at) >= interval;
+        if due().await?.is_none() && !is_upkeep_due || !is_my_turn(this, &history.place).await? {
             return Ok(Step::Skipped);
         }
         // Another member can just have finished. A peer that is cut off records no failure, which would outlast the partition.
         this.parts.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
-        if !is_due().await? {
-            return Ok(Step::Skipped);
-        }
-        run_round(this, &config, &history).await
+        let outcome = match due().await? {
+            Some(due) => run_round(this, &config, &history, due).await,
+            None if is_upkeep_due => check_and_prune(this, &config, &history, true).await,
+            None => return Ok(Step::Skipped),
+        };
+        self.round_at = this.parts.clock.now().mono;
+        outcome
     }
 
     fn log(&self, error: &ClusterError) {
@@ -239,25 +243,37 @@ async fn run_round(
     this: &Arc<BackupComponent>,
     config: &BackupConfig,
     history: &History<PeerMemory>,
+    due: Due,
 ) -> Result<Step, ClusterError> {
-    let Some(made) = carry_out(this, Task::ScheduledBackup).await.transpose() else { return Ok(Step::Skipped) };
-    let mut outcome = Ok(None);
+    let backup = Task::ScheduledBackup { is_early: due == Due::ByDamage };
+    let Some(made) = carry_out(this, backup).await.transpose() else { return Ok(Step::Skipped) };
     if made.is_err() {
         this.pause(RETRIED_AFTER.min(config.interval.get()));
     } else {
         write_plan(this, config, history).await?;
         end_orphaned_plans(this, history).await?;
-        if config.check_interval.0 > 0 {
-            let share = config.interval.get().div_duration_f64(config.check_interval.get());
-            outcome = carry_out(this, Task::ScheduledCheck { share }).await;
-        }
+    }
+    let outcome = check_and_prune(this, config, history, made.is_ok()).await;
+    if made?.pins_failed > 0 {
+        return Err(ClusterError::NotReady("the backup lacks the content of some pins"));
+    }
+    outcome
+}
+
+async fn check_and_prune(
+    this: &Arc<BackupComponent>,
+    config: &BackupConfig,
+    history: &History<PeerMemory>,
+    checks: bool,
+) -> Result<Step, ClusterError> {
+    let mut outcome = Ok(None);
+    if checks && config.check_interval.0 > 0 {
+        let share = config.interval.get().div_duration_f64(config.check_interval.get());
+        outcome = carry_out(this, Task::ScheduledCheck { share }).await;
     }
     let has_backups = history.read().await?.last_finished(&history.place).is_some() || history.inherited.is_some();
     if has_backups && !config.retention().is_empty() {
         outcome = outcome.and(carry_out(this, Task::ScheduledPrune).await);
-    }
-    if made?.pins_failed > 0 {
-        return Err(ClusterError::NotReady("the backup lacks the content of some pins"));
     }
     outcome.map(|_| Step::Done)
 }

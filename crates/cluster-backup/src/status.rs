@@ -36,10 +36,19 @@ impl Inherited {
     }
 }
 
+/// Why the schedule must make a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Due {
+    ByInterval,
+    ByDamage,
+}
+
 /// A last backup in the future means that a clock is or was wrong.
-pub(crate) fn is_due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> bool {
-    !remembered.suspects(place).is_empty()
-        || remembered.last_finished(place).is_none_or(|(last, _)| distance(last, now) >= interval)
+pub(crate) fn due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> Option<Due> {
+    if remembered.last_finished(place).is_none_or(|(last, _)| distance(last, now) >= interval) {
+        return Some(Due::ByInterval);
+    }
+    (!remembered.suspects(place).is_empty()).then_some(Due::ByDamage)
 }
 
 /// The problems of all scheduled locations, and of the peer's `own`.

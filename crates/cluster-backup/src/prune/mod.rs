@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog, Pack, Purpose};
 use crate::error::{Error, Result};
 use crate::history::{History, Memory, Remembered};
 use crate::job::Job;
-use crate::manifest::{self, ABSENT, Flaw, PINS, STARTED, Stored};
+use crate::manifest::{self, ABSENT, EARLY, Flaw, PINS, STARTED, Stored};
 use crate::partial::Absent;
 use crate::retention::{self, Finished, Retention};
 use crate::table::Table;
@@ -132,6 +132,7 @@ fn describe<'a>(all: &'a [Stored], damaged: &[String]) -> Vec<Finished<'a>> {
         id: &backup.id,
         is_complete: backup.was_complete(),
         is_damaged: backup.summary().state == BackupState::Damaged || damaged.contains(&backup.id),
+        is_early: backup.objects.contains_key(EARLY),
         pins: backup.intact_manifest().map(|manifest| manifest.pins),
         content_bytes: backup.intact_manifest().and_then(|manifest| manifest.content_bytes),
     };

@@ -282,6 +282,43 @@ fn proc_health_reports_damage_that_only_a_scheduled_prune_has_met() {
 }
 
 #[test]
+fn proc_the_backup_that_replaces_a_damaged_pack_replaces_no_regular_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = cluster.add(1, 1_000, "--name=file");
+    cluster.ctl(0, &format!("config set backup.location {}", folder.path().display()));
+    cluster.ctl(0, "backup create");
+    let first = cluster.ctl(0, "backup ls");
+    damage_packs(folder.path());
+    cluster.ctl(3, "backup verify");
+
+    cluster.ctl(0, "config set backup.interval 24h");
+    until(&cluster.peers[0], &["health"], |health| health.starts_with("ok"));
+    until(&cluster.peers[0], &["backup", "prune", "--keep", "1"], |said| said.contains("Removed"));
+
+    let list = cluster.ctl(0, "backup ls");
+    assert!(list.matches("| complete |").count() == 2 && list.contains(&first[..29]), "{list}");
+    cluster.compare(&files);
+}
+
+#[test]
+fn proc_the_schedule_prunes_while_backups_on_request_leave_it_none_to_make() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let schedule =
+        [("CLUSTER_BACKUP_INTERVAL", "3s"), ("CLUSTER_BACKUP_CHECKINTERVAL", "0s"), ("CLUSTER_BACKUP_KEEP", "1")];
+    let variables = [in_folder(folder.path()), schedule.map(|(name, value)| (name, value.into())).into()].concat();
+    let cluster = Cluster::start("crdt", 1, &variables);
+    cluster.ctl(0, "backup create");
+    let first = cluster.ctl(0, "backup ls");
+
+    until(&cluster.peers[0], &["backup", "create"], |_| {
+        // Only one job runs at a time.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        !folder.path().join("backups").join(&first[..29]).exists()
+    });
+}
+
+#[test]
 fn proc_a_direct_pin_does_not_pass_for_the_recursive_one_of_a_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
