@@ -104,7 +104,7 @@ impl MainCluster {
         Err(ClusterError::Invalid(format!(
             "this peer has removed {}, which is a member there. If that must stay removed, run `ipfs-cluster-ctl peers rm` there \
              first. Otherwise run `state export` and `state cleanup` here, delete the line `# removed {member}` in `peerstore`, \
-             repeat this command, and add the pins with `pin add --extend -f`",
+             add the exported pins there with `pin add --extend -f`, and only then repeat this command",
             self.roster.title(member)
         )))
     }

@@ -265,7 +265,7 @@ impl MainCluster {
             if matches!(self.parts.consensus.peers().await, Ok(peers) if !peers.contains(&me)) {
                 tracing::error!(
                     "this peer was removed from its cluster and stops. To join again, start it with --join and \
-                     the address of a member; after an invitation, it needs a new identity (see docs/operations/joining.md)"
+                     the address of a member; after an invitation, it needs a new identity and a new invitation (see docs/operations/joining.md)"
                 );
                 self.drainer().forget();
                 // Its own removal can still be waiting for a member that hangs.

@@ -76,7 +76,7 @@ pub(super) fn refuse_own_policy(folder: &Folder, configuration: &Configuration) 
         return Ok(());
     }
     let text = "this peer has users, settings or invitations of its own, which would count in the whole cluster (run `state export` \
-                and `state cleanup`, join, and add its pins with `pin add -f`; or pass --force before the command to merge all)";
+                and `state cleanup`, add its pins there with `pin add -f`, and then join; or pass --force before the command to merge all)";
     Err(Failure::new(JOINING, text))
 }
 
