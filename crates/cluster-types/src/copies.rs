@@ -57,6 +57,8 @@ pub enum CopyState {
 pub enum Reason {
     /// No space is left.
     Full,
+    /// The quota of its owner is used up.
+    Quota,
     /// A denylist names a part of the content.
     Blocked,
     /// No member has the content, and the peer has not joined the IPFS network.
@@ -77,8 +79,12 @@ pub enum Reason {
 pub const ON_UNUSABLE_DISK: &str = "it can be on a disk that cannot be used";
 
 /// The parts of an error that show each reason, in lower case. Errors quote each other, so the first that fits counts.
-const PHRASES: [(Reason, &[&str]); 7] = [
-    (Reason::Full, &["node is full", "no room is left", "no space left", "quota exceeded", "storage limit exceeded"]),
+const PHRASES: [(Reason, &[&str]); 8] = [
+    (
+        Reason::Full,
+        &["node is full", "no room is left", "no space left", "disk quota exceeded", "storage limit exceeded"],
+    ),
+    (Reason::Quota, &["quota exceeded"]),
     (Reason::Blocked, &[BLOCKED]),
     (Reason::Unreadable, &["cannot read its block", ON_UNUSABLE_DISK]),
     (Reason::NotConnected, &["not connected to the ipfs network"]),
@@ -250,6 +256,8 @@ mod tests {
             (failed, "the copy is damaged: 1 block is corrupt", CopyState::Damaged(Reason::Other)),
             (failed, "the copy is damaged, and the repair failed: no space left", CopyState::Damaged(Reason::Full)),
             (failed, "the copy is damaged: it cannot read its block", CopyState::Damaged(Reason::Unreadable)),
+            (failed, "quota exceeded: this content does not fit", CopyState::Failed(Reason::Quota)),
+            (failed, "write: Disk quota exceeded (os error 122)", CopyState::Failed(Reason::Full)),
             (failed, "kept for now", CopyState::Failed(Reason::Other)),
             (TrackerStatus::UNDEFINED, "", CopyState::Unknown(Reason::Other)),
         ] {

@@ -132,6 +132,10 @@ fn advice(short: &PinInfoShort) -> &'static str {
         Failed(Reason::Full) | Retrying(Reason::Full) | Damaged(Reason::Full) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
+        Failed(Reason::Quota) | Retrying(Reason::Quota) => {
+            "The content does not fit into the quota of its owner (see `ipfs-cluster-ctl usage`). Unpin something, or raise the \
+             quota and run `ipfs-cluster-ctl recover CID`."
+        }
         Failed(Reason::Blocked) | Retrying(Reason::Blocked) | Damaged(Reason::Blocked) => {
             "A denylist of this peer names a part of the content. Unpin it, or remove the rule and run `ipfs-cluster-ctl \
              recover CID`."
