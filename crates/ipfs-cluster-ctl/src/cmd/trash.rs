@@ -90,8 +90,8 @@ fn show(context: &Context, result: &Restored, is_dry_run: bool) {
     let content = match result.content {
         Remains::Stored => format!("stored at {}", human::count(result.peers.len() as u64, "peer")),
         Remains::Unknown => {
-            "content not confirmed: a peer does not answer or cannot check it, its blocks are at several peers, or a \
-             direct pin has its root"
+            "content not confirmed: a peer does not answer or cannot check it, its blocks are at several peers or only \
+             at a follower, or a direct pin has its root"
                 .into()
         }
         Remains::Gone => "CONTENT IS GONE".into(),
