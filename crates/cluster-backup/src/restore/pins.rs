@@ -8,6 +8,7 @@ use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::versions::{self, Versions, lacks_both};
+use crate::walk::Walk;
 use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Accounts, Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::follow;
@@ -148,11 +149,10 @@ impl Restorer<'_> {
         if existing.pin().is_some_and(|pin| pin.kind == PinType::Meta) {
             return Ok(None);
         }
-        let shards = self.catalog.get(list)?.and_then(|placed| placed.entry.linked());
-        let cause = match &shards {
+        let cause = match self.catalog.get(list)?.and_then(|placed| placed.entry.linked()) {
             None => format!("the list of its shards, {list}, is not in the backup"),
-            Some(shards) if self.has_all([list].iter().chain(shards).copied()).await? => return Ok(None),
-            Some(_) if !self.can_read(&sharded::as_whole(root)).await? => return Ok(None),
+            Some(shards) if self.has_nodes(&shards)? => return Ok(None),
+            Some(_) if !self.can_restore(&sharded::as_whole(root), existing.cid().is_some()).await? => return Ok(None),
             Some(_) => "a shard of it is damaged".into(),
         };
         if content == Content::Whole {
@@ -164,36 +164,33 @@ impl Restorer<'_> {
             .values_mut()
             .filter(|pin| pin.kind == PinType::Meta)
             .for_each(|pin| *pin = sharded::as_whole(pin));
-        match self.restore_requests(whole, content).await {
-            Err(Error::Cluster(error)) if error.kind == RpcErrorKind::Full && shards.is_some() => Ok(None),
-            outcome => {
-                let outcome = outcome?;
-                self.job.note(format!("{} is pinned as a whole, because {cause}", root.cid)).await;
-                Ok(Some(outcome))
-            }
-        }
+        let outcome = self.restore_requests(whole, content).await?;
+        self.job.note(format!("{} is pinned as a whole, because {cause}", root.cid)).await;
+        Ok(Some(outcome))
     }
 
-    /// Whether the backups have all content of a pin. A dry run reads none.
-    async fn can_read(&self, pin: &Pin) -> Result<bool> {
-        let mut reader = Reader::new(self.job, self.catalog, pin);
-        if self.is_dry_run {
-            reader.skip_all().await?;
+    /// Whether the backups have all content of a pin, and the cluster has room for it unless it `exists`. A dry run reads none.
+    async fn can_restore(&self, pin: &Pin, exists: bool) -> Result<bool> {
+        let mut walk = Walk::new(self.catalog, pin);
+        let mut bytes = 0;
+        while let Some(block) = walk.next_placed().await? {
+            bytes += u64::from(block.entry.length);
         }
-        while reader.lack().is_none() && reader.next().await?.is_some() {}
+        let mut unplaced = pin.clone();
+        unplaced.options.user_allocations = None;
+        if walk.lack().is_some()
+            || !exists && !self.rpc.call::<Cluster::HasRoom>(Target::Local, (unplaced, bytes)).await?
+        {
+            return Ok(false);
+        }
+        let mut reader = Reader::new(self.job, self.catalog, pin).uncounted();
+        while !self.is_dry_run && reader.lack().is_none() && reader.next().await?.is_some() {}
         Ok(reader.lack().is_none())
     }
 
-    /// Whether the backups have a good copy of each of these blocks. A dry run reads none.
-    async fn has_all(&self, blocks: impl IntoIterator<Item = Cid>) -> Result<bool> {
-        for cid in blocks {
-            if self.catalog.get(cid)?.is_none()
-                || !self.is_dry_run && self.catalog.read_any_copy(self.job, cid).await?.is_none()
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+    /// Whether the catalog has the node of each shard. Then it can rebuild one that is damaged.
+    fn has_nodes(&self, shards: &[Cid]) -> Result<bool> {
+        shards.iter().try_fold(true, |has_all, shard| Ok(has_all && self.catalog.get(*shard)?.is_some()))
     }
 
     /// As in an upload, the parts are held until the root is pinned.
@@ -215,6 +212,10 @@ impl Restorer<'_> {
             }
             let held = Requests { by_owner: [(hold.owner.clone(), part.clone())].into(), allocations: Vec::new() };
             outcome = outcome.max(self.restore_requests(held, Content::Whole).await?);
+        }
+        if matches!(outcome, Outcome::Lacking(_)) && !self.has_nodes(&shards)? {
+            let advice = "keep them. Once they have all of its content, and a peer has room for that, unpin it and restore it again";
+            self.job.note(format!("the backups can have blocks of {} whose shard is lost: {advice}", root.cid)).await;
         }
         if !self.is_dry_run {
             let order = ShardedOrder {
@@ -304,11 +305,7 @@ impl Restorer<'_> {
 
     async fn allocate(&self, pin: &Pin, bytes: u64) -> Result<Vec<PeerId>> {
         let peers = self.rpc.call::<Cluster::AllocateBytes>(Target::Local, (pin.clone(), bytes)).await;
-        peers.map_err(|error| {
-            // Otherwise no allocation was tried.
-            let kind = if error.kind == RpcErrorKind::Failed { RpcErrorKind::Full } else { error.kind };
-            RpcError::new(kind, format!("{error} (if the cluster has too few peers, use --replication)")).into()
-        })
+        peers.map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))
     }
 
     /// Without `holders`, peers are allocated.

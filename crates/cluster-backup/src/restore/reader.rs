@@ -25,6 +25,8 @@ pub(crate) struct Reader<'a> {
     catalog: &'a Catalog,
     walk: Walk<'a>,
     claim: Option<&'a Claim<'a>>,
+    /// Whether the bytes that it reads count in the totals of the job.
+    is_counted: bool,
 }
 
 /// The blocks of one request.
@@ -36,12 +38,17 @@ struct Run {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(job: &'a Job, catalog: &'a Catalog, pin: &Pin) -> Self {
-        Self { job, catalog, walk: Walk::new(catalog, pin), claim: None }
+        Self { job, catalog, walk: Walk::new(catalog, pin), claim: None, is_counted: true }
     }
 
     /// Reads the blocks that earlier pins have stored from the peers.
     pub(super) fn with_claim(self, claim: &'a Claim<'a>) -> Self {
         Self { claim: Some(claim), ..self }
+    }
+
+    /// For content that another reader restores.
+    pub(super) fn uncounted(self) -> Self {
+        Self { is_counted: false, ..self }
     }
 
     /// The next good blocks: at least one, or `None` at the end.
@@ -117,7 +124,9 @@ impl<'a> Reader<'a> {
                 None => self.walk.lacks(cid, &format!("{problem} in {}", catalog.path_of(pack))),
             }
         }
-        job.count(|totals| totals.bytes += read.iter().map(|block| block.data.len() as u64).sum::<u64>());
+        if self.is_counted {
+            job.count(|totals| totals.bytes += read.iter().map(|block| block.data.len() as u64).sum::<u64>());
+        }
         blocks.extend(read);
         Ok(blocks)
     }

@@ -102,6 +102,16 @@ pub trait Copies: Send + Sync + 'static {
         self.block_allocate(pin).await
     }
 
+    /// The peers that get the blocks of an add next to the allocated ones, and on which it does not rely. By default there are none.
+    async fn volunteers(&self, _pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
+        Ok(Vec::new())
+    }
+
+    /// Whether enough peers have room for a new pin with content of this size. By default they have.
+    async fn has_room(&self, _pin: Pin, _bytes: u64) -> Result<bool, ClusterError> {
+        Ok(true)
+    }
+
     /// The size of the content of each pin, if the cluster has recorded it. With `asks_holders`, these say it for the pins
     /// that have no record yet. By default none is known.
     async fn sizes(&self, pins: Vec<Pin>, _asks_holders: bool) -> Result<Vec<Option<u64>>, ClusterError> {

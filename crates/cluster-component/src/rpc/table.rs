@@ -409,6 +409,10 @@ rpc_table! {
         Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.copies.block_allocate(pin);
         /// The same for content of this many bytes, which peers with room for it get first.
         Closed unary AllocateBytes ((PinOf, u64)) -> Vec<PeerId> = |c, (pin, bytes)| c.copies.allocate_bytes(pin, bytes);
+        /// The peers that get the blocks of an add in addition, and on which it does not rely.
+        Closed unary Volunteers (PinOf) -> Vec<PeerId> = |c, pin| c.copies.volunteers(pin);
+        /// Whether enough peers have room for a new pin with content of this many bytes.
+        Closed unary HasRoom ((PinOf, u64)) -> bool = |c, (pin, bytes)| c.copies.has_room(pin, bytes);
         /// The pins of which no peer that answers has a copy.
         Closed stream PinsWithoutCopy (()) -> PinOf = |c, ()| Arc::clone(&c.copies).pins_without_copy();
         /// The status of one pin at all peers.

@@ -106,7 +106,11 @@ impl BlockAdder {
         let wished = Pin::new(Cid(Default::default()), wishes(&params, self.rpc.me()));
         let mut ingest = self.begin(wished, Vec::new()).await?;
         let allocations = ingest.allocations().to_vec();
-        let peers = if params.local { vec![self.rpc.me()] } else { allocations.clone() };
+        let mut peers = allocations.clone();
+        if params.local {
+            peers = vec![self.rpc.me()];
+            ingest.leave_out_volunteers();
+        }
         let produce = |destinations| async {
             let mut destinations = destinations;
             let sink = Sink::Whole(&mut destinations, &allocations);

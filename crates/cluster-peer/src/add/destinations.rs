@@ -2,7 +2,7 @@
 //! the speed.
 //!
 //! If a peer fails, it is dropped as long as another one is left. An add pins the content at the failed peer anyway,
-//! which then fetches the blocks.
+//! which then fetches the blocks. Volunteers get the blocks too, but do not count.
 
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
@@ -23,16 +23,21 @@ pub(super) type Outcome = Result<Vec<PeerId>, ClusterError>;
 
 /// The sending ends of the streams. Dropping this ends all streams in the regular way.
 pub(super) struct Destinations {
-    open: Vec<(PeerId, mpsc::Sender<Result<Block, RpcError>>)>,
+    /// Each with whether its peer counts.
+    open: Vec<(bool, mpsc::Sender<Result<Block, RpcError>>)>,
 }
 
 impl Destinations {
     /// Opens a stream to each peer. The returned future sends the blocks, so it must be polled while blocks are added;
     /// its result is the outcome of all streams.
-    pub(super) fn open(rpc: &Rpc, peers: &[PeerId]) -> (Self, impl Future<Output = Outcome> + use<>) {
+    pub(super) fn open(
+        rpc: &Rpc,
+        peers: &[PeerId],
+        volunteers: &[PeerId],
+    ) -> (Self, impl Future<Output = Outcome> + use<>) {
         let mut open = Vec::new();
         let mut uploads = Vec::new();
-        for peer in peers.iter().copied() {
+        for peer in peers.iter().chain(volunteers.iter().filter(|peer| !peers.contains(peer))).copied() {
             let (sender, receiver) = mpsc::channel::<Result<Block, RpcError>>(BLOCKS_AHEAD);
             let blocks = futures::stream::unfold(receiver, |mut receiver| async move {
                 receiver.recv().await.map(|block| (block, receiver))
@@ -46,9 +51,10 @@ impl Destinations {
                 let target = if is_own { Target::Local } else { Target::Peer(peer) };
                 (peer, rpc.upload::<IPFSConnector::BlockStream>(target, blocks.boxed()).await)
             });
-            open.push((peer, sender));
+            open.push((peers.contains(&peer), sender));
         }
-        (Self { open }, async move { outcome(join_all(uploads).await) })
+        let counted = peers.len();
+        (Self { open }, async move { outcome(join_all(uploads).await.into_iter().take(counted).collect()) })
     }
 
     /// Sends a block to every peer that still accepts blocks.
@@ -67,7 +73,7 @@ impl Destinations {
             }
             self.open.remove(at);
         }
-        if self.open.is_empty() {
+        if !self.open.iter().any(|(counts, _)| *counts) {
             return Err(ClusterError::Body("no IPFS daemon accepts more blocks".into()));
         }
         Ok(())
@@ -75,7 +81,7 @@ impl Destinations {
 
     /// Whether no peer accepts blocks any more.
     pub(super) fn have_ended(&self) -> bool {
-        self.open.iter().all(|(_, sender)| sender.is_closed())
+        self.open.iter().all(|(counts, sender)| !counts || sender.is_closed())
     }
 
     /// Ends all streams with an error, so that no peer takes a part of the blocks for all of them.

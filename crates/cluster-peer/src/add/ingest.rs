@@ -40,6 +40,7 @@ pub(super) struct BlockIngest {
     for_user: Rpc,
     clock: Arc<dyn Clock>,
     allocations: Vec<PeerId>,
+    volunteers: Vec<PeerId>,
     /// The peers that have stored all blocks. It is empty until these were sent.
     stored: Vec<PeerId>,
     /// Whether only peers that cannot check a copy have taken the pin.
@@ -58,12 +59,14 @@ impl BlockIngest {
         pin: Pin,
         holders: Vec<PeerId>,
     ) -> Result<Self, ClusterError> {
+        let volunteers = volunteers(rpc, pin.clone()).await?;
         let allocations = if holders.is_empty() { allocate(rpc, pin).await? } else { holders };
         Ok(Self {
             rpc: rpc.clone(),
             for_user: for_user.clone(),
             clock,
             allocations,
+            volunteers,
             stored: Vec::new(),
             is_unchecked: AtomicBool::new(false),
             _lease: connector.lease(),
@@ -75,6 +78,11 @@ impl BlockIngest {
         &self.allocations
     }
 
+    /// Sends no blocks to volunteers.
+    pub(super) fn leave_out_volunteers(&mut self) {
+        self.volunteers.clear();
+    }
+
     /// Stores at these peers what `produce` sends. That must give the streams back, together with its result.
     pub(super) async fn store<T, F>(
         &mut self,
@@ -84,7 +92,7 @@ impl BlockIngest {
     where
         F: Future<Output = (Destinations, Result<T, ClusterError>)>,
     {
-        let (destinations, uploads) = Destinations::open(&self.rpc, peers);
+        let (destinations, uploads) = Destinations::open(&self.rpc, peers, &self.volunteers);
         let producer = async move {
             let (destinations, produced) = produce(destinations).await;
             let have_ended = destinations.have_ended();
@@ -168,6 +176,11 @@ impl Ingest for BlockIngest {
 /// Returns the peers that will hold the blocks of a pin.
 pub(super) async fn allocate(rpc: &Rpc, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
     Ok(rpc.call::<Cluster::BlockAllocate>(Target::Local, pin).await?)
+}
+
+/// Returns the peers that get them in addition.
+pub(super) async fn volunteers(rpc: &Rpc, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
+    Ok(rpc.call::<Cluster::Volunteers>(Target::Local, pin).await?)
 }
 
 /// Has one of the peers that have `stored` the blocks protect them. `pin` is as it is in the pinset. The other peers can

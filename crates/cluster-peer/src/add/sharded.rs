@@ -5,7 +5,7 @@
 //! end the root is pinned, and its requests take the place of the hold.
 
 use super::destinations::{Destinations, Outcome};
-use super::ingest::{Origin, allocate, protect};
+use super::ingest::{Origin, allocate, protect, volunteers};
 use cluster_component::allowance::Allowance;
 use cluster_component::component::ChooseOwners;
 use cluster_component::component::{PartsHold, ShardedOrder};
@@ -69,11 +69,11 @@ struct Shard {
 impl Shard {
     async fn open(rpc: &Rpc, tasks: &TaskScope, options: &PinOptions) -> Result<Self, ClusterError> {
         let pin = Pin::new(Cid(Default::default()), options.clone());
-        Ok(Self::to(rpc, tasks, allocate(rpc, pin).await?))
+        Ok(Self::to(rpc, tasks, allocate(rpc, pin.clone()).await?, &volunteers(rpc, pin).await?))
     }
 
-    fn to(rpc: &Rpc, tasks: &TaskScope, allocations: Vec<PeerId>) -> Self {
-        let (blocks, stored) = Destinations::open(rpc, &allocations);
+    fn to(rpc: &Rpc, tasks: &TaskScope, allocations: Vec<PeerId>, volunteers: &[PeerId]) -> Self {
+        let (blocks, stored) = Destinations::open(rpc, &allocations, volunteers);
         let (mut outcome, received) = oneshot::channel();
         let task = async move {
             let ended = match select(pin!(stored), outcome.cancellation()).await {
@@ -262,7 +262,7 @@ impl Shards {
             return Err(ClusterError::Body("there is nothing to shard: all content is inlined in CIDs".into()));
         };
         let shard = self.close(last).await?;
-        let mut top = Shard::to(&self.rpc, &self.tasks, vec![self.rpc.me()]);
+        let mut top = Shard::to(&self.rpc, &self.tasks, vec![self.rpc.me()], &[]);
         top.links = self.done.iter().map(|pin| pin.cid).collect();
         let (cid, _) = top.finish().await?;
         let list = sharded::list(cid, root, &self.options);

@@ -267,6 +267,14 @@ impl Copies for MainCluster {
         self.allocate_blocks(pin, Some(bytes)).await
     }
 
+    async fn volunteers(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
+        self.volunteers_for(pin).await
+    }
+
+    async fn has_room(&self, pin: Pin, bytes: u64) -> Result<bool, ClusterError> {
+        self.is_room_for(pin, bytes).await
+    }
+
     async fn sizes(&self, pins: Vec<Pin>, asks_holders: bool) -> Result<Vec<Option<u64>>, ClusterError> {
         self.sizes_of(&pins, asks_holders).await
     }

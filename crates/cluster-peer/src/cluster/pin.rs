@@ -227,18 +227,18 @@ impl MainCluster {
     }
 
     /// Returns the peers that should store the blocks of an add. For a pin that every peer holds, these are all members
-    /// that are present.
+    /// that are present, except volunteers: the add must fail if only those can store it.
     pub(super) async fn allocate_blocks(&self, pin: Pin, bytes: Option<u64>) -> Result<Vec<PeerId>, ClusterError> {
         self.pin_log.check_writable()?;
-        let now = self.parts.clock.now().wall;
-        let mut pin = pinset::prepare(pin, None, self.policy.get().default_factors(), now).map_err(invalid)?;
+        let mut pin = self.with_defaults(pin)?;
         if pin.is_everywhere() {
-            let (members, draining) = (self.roster.present().await?, self.roster.draining());
-            let staying: Vec<PeerId> = members.difference(&draining).copied().collect();
+            let mut members = self.roster.present().await?;
+            members.retain(|peer| !self.census.is_volunteer(peer));
+            let staying: Vec<PeerId> = members.difference(&self.roster.draining()).copied().collect();
             return Ok(if staying.is_empty() { members.into_iter().collect() } else { staying });
         }
         // The CID is not known yet, but it decides between peers that are equally good. So each add gets another one.
-        let digest = now.unix_nanos().to_be_bytes();
+        let digest = self.parts.clock.now().wall.unix_nanos().to_be_bytes();
         pin.cid = Cid::from_bytes(&[&[1, 0x55, 0, 8], &digest[..]].concat()).unwrap_or(pin.cid);
         // A peer without room for all of it can have most of its blocks already.
         if let Some(bytes) = bytes
@@ -254,6 +254,25 @@ impl MainCluster {
             }
             chosen => chosen,
         }
+    }
+
+    /// The volunteers that get the blocks of an add, because its pin is for every peer. They may be unable to fetch them.
+    pub(super) async fn volunteers_for(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
+        if !self.with_defaults(pin)?.is_everywhere() {
+            return Ok(Vec::new());
+        }
+        let staying = &self.roster.present().await? - &self.roster.draining();
+        Ok(staying.into_iter().filter(|peer| self.census.is_volunteer(peer)).collect())
+    }
+
+    fn with_defaults(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        pinset::prepare(pin, None, self.policy.get().default_factors(), self.parts.clock.now().wall).map_err(invalid)
+    }
+
+    /// Whether enough peers have room for all content of a new pin.
+    pub(super) async fn is_room_for(&self, pin: Pin, bytes: u64) -> Result<bool, ClusterError> {
+        let pin = self.with_defaults(pin)?;
+        Ok(pin.is_everywhere() || self.planner.has_room(&self.choice().await?, &pin, bytes))
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {

@@ -92,14 +92,22 @@ impl Planner {
 
     /// Fails unless all of these pins together can get their copies. Each has the allocations that its CID has now.
     pub(crate) fn check_room(&self, choice: &Choice, pins: &[Pin]) -> Result<(), ClusterError> {
-        let mut room = {
-            let mut assigned = self.assigned.lock();
-            assigned.follow(choice);
-            assigned.room.clone()
-        };
+        let mut room = self.room_to_try(choice);
         pins.iter().try_for_each(|pin| {
             self.allocate_in(&mut room, choice, pin, &pin.allocations, self.size_of(pin)?).map(drop)
         })
+    }
+
+    /// Whether a new pin of this size lacks no room. It assigns nothing.
+    pub(crate) fn has_room(&self, choice: &Choice, pin: &Pin, bytes: u64) -> bool {
+        let allocated = self.allocate_in(&mut self.room_to_try(choice), choice, pin, &[], bytes);
+        !matches!(allocated, Err(ClusterError::Allocation(AllocationError::NoRoom { .. })))
+    }
+
+    fn room_to_try(&self, choice: &Choice) -> Room {
+        let mut assigned = self.assigned.lock();
+        assigned.follow(choice);
+        assigned.room.clone()
     }
 
     fn allocate_in(

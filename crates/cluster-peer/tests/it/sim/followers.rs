@@ -3,8 +3,10 @@
 use super::cluster::{Cluster, cid, copies};
 use super::folders::folder_of;
 use super::peer::{Setup, name_of, setup};
+use super::uploads::{Uploads, root};
 use cluster_component::component::{Copies, GcRoots, Members as _, Pins as _, Reports as _};
 use cluster_types::health::Condition;
+use cluster_types::trash::{Remains, TrashQuery};
 use cluster_types::{DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
 
@@ -157,4 +159,37 @@ fn a_pin_that_only_a_follower_has_taken_lacks_a_copy_and_is_not_lost() {
     let explanation = cluster.ask(1, |c| async move { c.explain(cid(1)).await }).expect("explained");
     assert!(explanation.holders == 0 && explanation.summary.ends_with("can give it up."), "{explanation:?}");
     assert_eq!(Vec::from_iter(without_copy.iter().map(|pin| pin.cid)), [cid(1)]);
+}
+
+#[test]
+fn a_follower_gets_an_upload_which_fails_unless_a_member_stores_it() {
+    let cluster = with_members(1);
+    let add = || {
+        let adder = cluster.peers[1].adder();
+        cluster.ask(1, |_| async move { Uploads::default().add(adder, 1, PinOptions::default(), true).await })
+    };
+    cluster.peers[1].daemon.world().room_for_blocks = Some(0);
+    assert!(add().is_err());
+
+    cluster.peers[1].daemon.world().room_for_blocks = None;
+
+    assert_eq!(add(), Ok(()));
+    assert!(cluster.peers[0].daemon.world().blocks.contains_key(&root(1)));
+}
+
+#[test]
+fn content_that_only_a_follower_has_does_not_count_as_stored_when_its_pin_is_restored() {
+    let cluster = with_members(1);
+    cluster.peers[1].daemon.world().unpinnable.insert(cid(1), "no route".into());
+    cluster.pin(1, 1);
+    cluster.run(60);
+    cluster.ask(1, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+    cluster.run(60);
+    cluster.peers[0].daemon.world().blocks.insert(cid(1), Default::default());
+    let restore = |is_dry_run| {
+        let removed = cluster.ask(1, |c| c.trash(TrashQuery::default()).try_concat()).expect("a list").remove(0);
+        cluster.ask(1, move |c| async move { c.restore(removed, is_dry_run).await }).expect("restored").content
+    };
+
+    assert_eq!([true, false].map(restore), [Remains::Unknown; 2]);
 }

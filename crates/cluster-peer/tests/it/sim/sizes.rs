@@ -149,7 +149,10 @@ fn further_copies_go_only_to_peers_with_room_for_them() {
         }
         cluster.run(60);
         let raise = |count| cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(1), copies(count))).await });
+        let has_room =
+            |count| cluster.ask(0, move |c| async move { c.has_room(Pin::new(cid(2), copies(count)), 2_000).await });
 
+        assert_eq!([1, 1, 2].map(has_room), [Ok(true), Ok(true), Ok(false)]);
         assert!(matches!(raise(3), Err(ClusterError::Allocation(AllocationError::NoRoom { bytes: 2_000, .. }))));
         assert_eq!(raise(2).expect("pinned").allocations, [cluster.id(0), cluster.id(2)]);
     }
