@@ -9,7 +9,7 @@ use crate::memory::PeerMemory;
 use crate::retention::Retention;
 use crate::source::{Members, NODE_READ_WITHIN};
 use crate::status::{self, INHERITED, Inherited};
-use crate::{create, listed, manifest, nodes, prune, restore, schedule, verify};
+use crate::{create, listed, nodes, prune, restore, schedule, verify};
 use async_trait::async_trait;
 use cluster_component::component::{Adder, Backups, Component, Started};
 use cluster_component::config::{Live, Settings};
@@ -307,12 +307,11 @@ impl BackupComponent {
             Task::Ordered(BackupOrder::Create, options) => {
                 // It does not accept a restore that begins later.
                 let restore = history.read().await?.restore();
-                self.create(job, config, history, *options).await?;
+                self.create(job, config, history, *options, false).await?;
                 if history.read().await?.restore() == restore { history.set_restore(None).await } else { Ok(()) }
             }
             Task::ScheduledBackup { is_early } => {
-                let id = self.create(job, config, history, BackupOptions::default()).await?;
-                if *is_early { manifest::mark_as_early(&job.bucket, &id).await } else { Ok(()) }
+                self.create(job, config, history, BackupOptions::default(), *is_early).await
             }
             Task::Ordered(BackupOrder::Verify, _) => verify::run(job, history, None).await,
             Task::ScheduledCheck { share } => verify::run(job, history, Some(*share)).await,
@@ -372,14 +371,14 @@ impl BackupComponent {
         prune::run(job, history, order).await
     }
 
-    /// Returns the ID of the backup.
     async fn create(
         &self,
         job: &Job,
         config: &BackupConfig,
         history: &History<PeerMemory>,
         options: BackupOptions,
-    ) -> Result<String> {
+        is_early: bool,
+    ) -> Result<()> {
         let rpc = &self.parts.rpc;
         // A peer that is still receiving the pinset, or is cut off, would save a part of it as the whole.
         rpc.call::<Cluster::HasPinset>(Target::Local, ()).await?;
@@ -389,9 +388,9 @@ impl BackupComponent {
         }
         let members = Members::new(rpc.clone(), job).with_settings(self.parts.settings.clone());
         let members = if self.parts.is_follower { members.of_follower() } else { members };
-        let backup = create::run(job, history, &members, options).await?;
+        let backup = create::run(job, history, &members, options, is_early).await?;
         tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
-        Ok(backup.id)
+        Ok(())
     }
 }
 

@@ -61,11 +61,13 @@ struct Creation<'a, S> {
     content_bytes: Cell<u64>,
 }
 
+/// A backup that `is_early`, because of damage, takes neither the turn nor the place of a regular one.
 pub(crate) async fn run(
     job: &Job,
     history: &History<impl Memory>,
     source: &impl Source,
     BackupOptions { takes_over, forgets_node, .. }: BackupOptions,
+    is_early: bool,
 ) -> Result<Backup> {
     let id = job.new_id();
     let survey = history.survey(&job.bucket).await?;
@@ -80,6 +82,9 @@ pub(crate) async fn run(
         return Err(Error::Conflict(format!("another cluster has just begun the backup {other} in this location")));
     }
     history.claim(&id, &survey).await?;
+    if is_early {
+        manifest::mark_as_early(&job.bucket, &id).await?;
+    }
     if let Some((id, _)) = survey.vanished.last() {
         let outcome = if takes_over { "their loss is accepted" } else { "see `ipfs-cluster-ctl health`" };
         job.note(format!(
@@ -167,7 +172,7 @@ pub(crate) async fn run(
     let backup = manifest::finish(&job.bucket, &id, manifest).await?;
     history.change_suspects(|packs| packs.retain(|pack| !suspects.contains(pack))).await?;
     history.set_failure(Kind::Nodes, failure_of_nodes).await?;
-    history.finish(&backup, &survey).await?;
+    history.finish(&backup, &survey, is_early).await?;
     job.report(BackupReport::Backup(backup.clone())).await;
     Ok(backup)
 }

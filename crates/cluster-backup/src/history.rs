@@ -4,6 +4,7 @@
 //! ```text
 //! backup/made/ID/PLACE         a backup that the cluster has begun, finished or found at its first one, until it is pruned
 //! backup/at/PLACE/plan         the schedule of a location, so that all members notice if its peer is gone
+//! backup/at/PLACE/upkeep       when the schedule last began its check and its prune
 //! backup/at/PLACE/checked      the result of the last check
 //! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
 //! backup/at/PLACE/suspect      the packs that jobs have found damaged since the last backup. The next one retires them
@@ -88,6 +89,9 @@ pub(crate) struct Made {
     /// It has yet to look for a [rival](History::rival), so it gives the cluster no claim to its location.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_tentative: bool,
+    /// Only damage has made it due.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_early: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,7 +172,15 @@ impl Made {
     }
 
     fn running(sequence: u64, series: u64) -> Self {
-        Self { sequence, series, pins_incomplete: None, is_incomplete: false, is_found: false, is_tentative: false }
+        Self {
+            sequence,
+            series,
+            pins_incomplete: None,
+            is_incomplete: false,
+            is_found: false,
+            is_tentative: false,
+            is_early: false,
+        }
     }
 }
 
@@ -197,6 +209,16 @@ impl Remembered {
     /// When the last finished backup began, and how many of its pins lack content.
     pub(crate) fn last_finished(&self, place: &str) -> Option<(Timestamp, u64)> {
         self.made(place).into_iter().rev().find_map(|(id, made)| time_of(id).zip(made.pins_incomplete))
+    }
+
+    /// When the last finished backup began that was not early.
+    pub(crate) fn last_regular(&self, place: &str) -> Option<Timestamp> {
+        let is_regular = |made: &Made| made.pins_incomplete.is_some() && !made.is_early;
+        self.made(place).into_iter().rfind(|(_, made)| is_regular(made)).and_then(|(id, _)| time_of(id))
+    }
+
+    pub(crate) fn upkeep(&self, place: &str) -> Option<Timestamp> {
+        self.get(&key_at(place, "upkeep"))
     }
 
     /// When the last complete backup began.
@@ -457,9 +479,9 @@ impl<M: Memory> History<M> {
     }
 
     /// Also forgets the earlier attempts, and the oldest backups beyond the limit.
-    pub(crate) async fn finish(&self, backup: &Backup, survey: &Survey) -> Result<()> {
+    pub(crate) async fn finish(&self, backup: &Backup, survey: &Survey, is_early: bool) -> Result<()> {
         let sequence = survey.next_sequence;
-        let made = Made::finished(backup, sequence, survey.series);
+        let made = Made { is_early, ..Made::finished(backup, sequence, survey.series) };
         let remembered = self.read().await?;
         let all = remembered.made(&self.place);
         let is_over = |(at, (_, made)): &(usize, &(&str, Made))| {
@@ -553,6 +575,10 @@ impl<M: Memory> History<M> {
 
     pub(crate) async fn set_plan(&self, place: &str, plan: Option<Plan>) -> Result<()> {
         self.change(vec![edit(key_at(place, "plan"), plan)]).await
+    }
+
+    pub(crate) async fn set_upkeep(&self, begun: Timestamp) -> Result<()> {
+        self.change(vec![edit(key_at(&self.place, "upkeep"), Some(begun))]).await
     }
 
     pub(crate) async fn set_restore(&self, begun: Option<(Timestamp, &str)>) -> Result<()> {

@@ -38,16 +38,13 @@ const LOGGED_MAX: usize = 10;
 
 pub(crate) fn start(backups: Arc<BackupComponent>, tasks: &TaskScope) {
     let retries = Backoff::new(Duration::from_secs(1), LOOKED_EVERY);
-    let round_at = backups.parts.clock.now().mono;
-    let schedule = Schedule { backups: Arc::clone(&backups), round_at, counted_at: None, searched: None };
+    let schedule = Schedule { backups: Arc::clone(&backups), counted_at: None, searched: None };
     tasks.spawn_worker("backup-schedule", &backups.parts.clock, retries, Box::new(schedule));
 }
 
 /// Times are from the steady clock.
 struct Schedule {
     backups: Arc<BackupComponent>,
-    /// When this peer has ended its last round, or the schedule has begun here.
-    round_at: Duration,
     /// When the pins without a copy were counted.
     counted_at: Option<Duration>,
     /// Until when the last search of the backups for them counts, how many there were, and whether that was a repair.
@@ -114,35 +111,50 @@ impl Worker for Schedule {
         let history = this.history(&config);
         let remembered = history.read().await?;
         update_metrics(this, &remembered, &history.place);
-        let interval = config.interval.get();
-        let due =
-            async || Ok::<_, ClusterError>(status::due(&history.read().await?, &history.place, this.now(), interval));
         if !update_plans(this, &config, &history, &remembered).await? {
-            self.round_at = this.parts.clock.now().mono;
             return Ok(Step::Skipped);
         }
         if let Err(error) = self.look_for_lost(&config, &history).await {
             tracing::warn!(%error, "cannot look for lost content in the backups");
         }
-        // Backups on request postpone those of the schedule, and must not do that to its checks and prunes.
-        let is_upkeep_due = this.parts.clock.now().mono.saturating_sub(self.round_at) >= interval;
-        if due().await?.is_none() && !is_upkeep_due || !is_my_turn(this, &history.place).await? {
+        if due_round(this, &config, &history).await?.is_none() || !is_my_turn(this, &history.place).await? {
             return Ok(Step::Skipped);
         }
         // Another member can just have finished. A peer that is cut off records no failure, which would outlast the partition.
         this.parts.rpc.call::<Cluster::CatchUp>(Target::Local, ()).await?;
-        let outcome = match due().await? {
-            Some(due) => run_round(this, &config, &history, due).await,
-            None if is_upkeep_due => check_and_prune(this, &config, &history, true).await,
-            None => return Ok(Step::Skipped),
-        };
-        self.round_at = this.parts.clock.now().mono;
-        outcome
+        match due_round(this, &config, &history).await? {
+            Some(Round::Backup(due)) => run_round(this, &config, &history, due).await,
+            Some(Round::Upkeep) => check_and_prune(this, &config, &history, true).await,
+            None => Ok(Step::Skipped),
+        }
     }
 
     fn log(&self, error: &ClusterError) {
         tracing::error!("a scheduled backup, check or prune has failed: {error}");
     }
+}
+
+/// What the schedule must do.
+enum Round {
+    Backup(Due),
+    /// Only a check and a prune.
+    Upkeep,
+}
+
+async fn due_round(
+    this: &BackupComponent,
+    config: &BackupConfig,
+    history: &History<PeerMemory>,
+) -> Result<Option<Round>, ClusterError> {
+    let remembered = history.read().await?;
+    let interval = config.interval.get();
+    if let Some(due) = status::due(&remembered, &history.place, this.now(), interval) {
+        return Ok(Some(Round::Backup(due)));
+    }
+    // While the peer that can open the location is down, the failures of the others would say nothing new.
+    let is_due = status::is_upkeep_due(&remembered, &history.place, this.now(), interval)
+        && this.offer_for(&history.place).await == BackupOffer::Ready;
+    Ok(is_due.then_some(Round::Upkeep))
 }
 
 fn update_metrics(this: &BackupComponent, remembered: &Remembered, place: &str) {
@@ -266,6 +278,9 @@ async fn check_and_prune(
     history: &History<PeerMemory>,
     checks: bool,
 ) -> Result<Step, ClusterError> {
+    if checks {
+        history.set_upkeep(this.now()).await?;
+    }
     let mut outcome = Ok(None);
     if checks && config.check_interval.0 > 0 {
         let share = config.interval.get().div_duration_f64(config.check_interval.get());

@@ -45,10 +45,17 @@ pub(crate) enum Due {
 
 /// A last backup in the future means that a clock is or was wrong.
 pub(crate) fn due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> Option<Due> {
-    if remembered.last_finished(place).is_none_or(|(last, _)| distance(last, now) >= interval) {
+    if remembered.last_regular(place).is_none_or(|last| distance(last, now) >= interval) {
         return Some(Due::ByInterval);
     }
     (!remembered.suspects(place).is_empty()).then_some(Due::ByDamage)
+}
+
+/// Whether the schedule must check and prune. Backups on request postpone only its backups.
+pub(crate) fn is_upkeep_due(remembered: &Remembered, place: &str, now: Timestamp, interval: Duration) -> bool {
+    let is_long_ago = |time| distance(time, now) >= interval;
+    remembered.plan(place).is_some_and(|plan| is_long_ago(plan.since))
+        && remembered.upkeep(place).is_none_or(is_long_ago)
 }
 
 /// The problems of all scheduled locations, and of the peer's `own`.

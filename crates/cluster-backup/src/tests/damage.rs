@@ -4,7 +4,7 @@ use super::world::{AWAITED, World, block, blocks_of, pin};
 use crate::catalog::{Catalog, Purpose};
 use crate::manifest::{self, MANIFEST, STARTED};
 use crate::retention::Retention;
-use crate::{index, pack, verify};
+use crate::{create, index, pack, verify};
 use cluster_types::backup::BackupState::{Complete, Damaged, Incomplete};
 use cluster_types::{Cid, Pin, PinType};
 
@@ -315,6 +315,23 @@ async fn a_prune_keeps_what_the_root_of_sharded_content_reaches_if_its_shards_ar
     world.prune(1).await.unwrap();
 
     assert!(has_leaves(&world).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_early_backup_takes_neither_the_turn_nor_the_place_of_a_regular_one() {
+    let world = backed_up().await;
+    let history = world.history();
+    let last_regular = async || history.read().await.unwrap().last_regular(&history.place);
+    let regular = last_regular().await;
+
+    for _ in 0..2 {
+        create::run(&world.job(1).0, &history, &world, Default::default(), true).await.unwrap();
+    }
+    let all = world.finished().await;
+    world.prune(1).await.unwrap();
+
+    assert!(regular.is_some() && last_regular().await == regular);
+    assert_eq!(world.finished().await, [0, 2].map(|at| all[at].clone()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -114,7 +114,7 @@ async fn a_location_of_version_1_is_continued_by_its_peer_without_another_upload
     upgraded.create(1).await.unwrap_err();
     let history = History { inherited: Some(first.started_at), ..upgraded.history() };
 
-    let second = create::run(&upgraded.job(0).0, &history, &upgraded, Default::default()).await.unwrap();
+    let second = create::run(&upgraded.job(0).0, &history, &upgraded, Default::default(), false).await.unwrap();
 
     assert_eq!((second.uploaded_bytes, upgraded.finished().await), (0, vec![first.id, second.id]));
     assert_eq!(upgraded.read_back().await, 2);
@@ -148,7 +148,7 @@ async fn what_is_known_of_a_location_outlives_a_change_of_its_address() {
     world.history().change_suspects(|packs| packs.extend(suspects)).await.unwrap();
     let moved = crate::history::History { place: "other".into(), ..world.history() };
 
-    let backup = crate::create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap();
+    let backup = crate::create::run(&world.job(0).0, &moved, &world, Default::default(), false).await.unwrap();
 
     assert!(backup.uploaded_bytes > 0);
     assert_eq!(moved.survey(&world.bucket(0)).await.unwrap().vanished, [(vanished, 1)]);
@@ -159,7 +159,7 @@ async fn a_backup_that_was_made_at_another_address_is_missed_at_the_first() {
     let world = World::with(&[1]);
     world.create(1).await.unwrap();
     let moved = crate::history::History { place: "other".into(), ..world.history() };
-    let id = crate::create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap().id;
+    let id = crate::create::run(&world.job(0).0, &moved, &world, Default::default(), false).await.unwrap().id;
 
     for name in world.names(&format!("backups/{id}")).await {
         world.bucket(0).delete(&name).await.unwrap();
@@ -177,7 +177,7 @@ async fn a_takeover_leaves_the_records_of_a_copy_of_the_location() {
     world.create(1).await.unwrap();
     let copy = world.fork();
     let other = crate::history::History { place: "other".into(), ..world.history() };
-    crate::create::run(&copy.job(0).0, &other, &world, Default::default()).await.unwrap();
+    crate::create::run(&copy.job(0).0, &other, &world, Default::default(), false).await.unwrap();
 
     world.take_over().await.unwrap();
 
@@ -206,7 +206,7 @@ async fn a_prune_of_a_copy_leaves_the_records_of_the_original() {
     let id = world.create(1).await.unwrap().id;
     let copy = world.fork();
     let other = crate::history::History { place: "other".into(), ..world.history() };
-    crate::create::run(&copy.job(0).0, &other, &world, Default::default()).await.unwrap();
+    crate::create::run(&copy.job(0).0, &other, &world, Default::default(), false).await.unwrap();
     world.take_over().await.unwrap();
 
     crate::prune::run(&copy.job(0).0, &other, keeping_one()).await.unwrap();
@@ -239,7 +239,7 @@ async fn a_backup_that_was_pruned_at_another_address_is_not_missed() {
     let world = World::with(&[1]);
     world.create(1).await.unwrap();
     let moved = crate::history::History { place: "other".into(), ..world.history() };
-    crate::create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap();
+    crate::create::run(&world.job(0).0, &moved, &world, Default::default(), false).await.unwrap();
 
     crate::prune::run(&world.job(0).0, &moved, keeping_one()).await.unwrap();
 
@@ -264,8 +264,8 @@ async fn a_backup_at_another_address_is_remembered_although_jobs_have_overlapped
         world.prune(1).await.unwrap();
         world.create(1).await.unwrap();
     };
-    let id = futures::join!(create::run(&slow, &other, &world, Default::default()), meanwhile).0.unwrap().id;
-    create::run(&world.job(0).0, &other, &world, Default::default()).await.unwrap();
+    let id = futures::join!(create::run(&slow, &other, &world, Default::default(), false), meanwhile).0.unwrap().id;
+    create::run(&world.job(0).0, &other, &world, Default::default(), false).await.unwrap();
 
     world.bucket(0).delete(&manifest::path(&id, MANIFEST)).await.unwrap();
 
@@ -278,7 +278,7 @@ async fn backups_that_those_of_another_location_have_replaced_are_missed() {
     let unrelated = world.fork();
     let id = world.create(1).await.unwrap().id;
     let other = History { place: "other".into(), ..world.history() };
-    create::run(&unrelated.job(0).0, &other, &world, Default::default()).await.unwrap();
+    create::run(&unrelated.job(0).0, &other, &world, Default::default(), false).await.unwrap();
 
     let survey = world.history().survey(&unrelated.bucket(0)).await.unwrap();
 
@@ -313,13 +313,13 @@ async fn a_copy_is_a_problem_until_a_check_has_read_all_of_it() {
     world.set(&[1, 2]);
     let copy = world.fork();
 
-    create::run(&copy.job(0).0, &other, &world, Default::default()).await.unwrap();
+    create::run(&copy.job(0).0, &other, &world, Default::default(), false).await.unwrap();
 
     assert!(matches!(&problems().await[..], [only] if only.contains("were not read there")));
     crate::verify::run(&copy.job(0).0, &other, Some(0.0)).await.unwrap();
     assert_eq!(problems().await, [""; 0]);
     assert!(other.read().await.unwrap().checked("other").is_some_and(|checked| checked.completed_at.is_some()));
-    create::run(&copy.job(0).0, &world.history(), &world, Default::default()).await.unwrap();
+    create::run(&copy.job(0).0, &world.history(), &world, Default::default(), false).await.unwrap();
     assert!(matches!(&world.problems().await[..], [only] if only.contains("were not read there")), "copied back");
 }
 
@@ -411,7 +411,7 @@ async fn damage_that_a_former_owner_has_found_counts_in_a_prune() {
     world.blocks.borrow_mut().remove(&super::world::block(2, 0).0);
     let mut options = cluster_types::backup::BackupOptions::default();
     options.takes_over = true;
-    create::run(&world.job(0).0, &world.history(), &world, options).await.unwrap();
+    create::run(&world.job(0).0, &world.history(), &world, options, false).await.unwrap();
 
     world.prune(1).await.unwrap();
 
@@ -440,7 +440,7 @@ async fn backups_whose_packs_have_moved_without_them_are_missed_at_the_new_addre
         world.bucket(0).delete(&name).await.unwrap();
     }
     let moved = History { place: "other".into(), ..world.history() };
-    create::run(&world.job(0).0, &moved, &world, Default::default()).await.unwrap();
+    create::run(&world.job(0).0, &moved, &world, Default::default(), false).await.unwrap();
 
     let refused = crate::prune::run(&world.job(0).0, &moved, keeping_one()).await.unwrap_err();
 
@@ -454,7 +454,7 @@ async fn the_numbers_of_backups_go_on_at_an_empty_location() {
     world.create(1).await.unwrap();
     let other = History { place: "other".into(), ..world.history() };
 
-    create::run(&empty.job(0).0, &other, &world, Default::default()).await.unwrap();
+    create::run(&empty.job(0).0, &other, &world, Default::default(), false).await.unwrap();
 
     assert_eq!(manifest::list(&empty.bucket(0)).await.unwrap()[0].sequence(), 2);
 }
@@ -468,7 +468,7 @@ async fn the_takeover_of_a_copy_does_not_give_a_cluster_the_original() {
     let at_copy = History { place: "other".into(), ..trial.history() };
     let mut options = cluster_types::backup::BackupOptions::default();
     options.takes_over = true;
-    create::run(&copy.job(0).0, &at_copy, &trial, options).await.unwrap();
+    create::run(&copy.job(0).0, &at_copy, &trial, options, false).await.unwrap();
 
     let refused = trial.create(1).await.unwrap_err();
 

@@ -246,7 +246,7 @@ async fn a_peer_that_the_backups_do_not_have_cannot_be_forgotten() {
     let mut options = BackupOptions::default();
     options.forgets_node = Some(PeerId::random());
 
-    crate::create::run(&job, &world.history(), &world, options).await.unwrap();
+    crate::create::run(&job, &world.history(), &world, options, false).await.unwrap();
 
     assert_eq!(job.totals().objects_damaged, 1);
 }

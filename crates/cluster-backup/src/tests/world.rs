@@ -157,7 +157,7 @@ impl World {
     }
 
     pub(super) async fn create(&self, millis: u64) -> Result<Backup> {
-        create::run(&self.job(millis).0, &self.history(), self, BackupOptions::default()).await
+        create::run(&self.job(millis).0, &self.history(), self, BackupOptions::default(), false).await
     }
 
     pub(super) async fn take_over(&self) -> Result<Backup> {
@@ -167,7 +167,7 @@ impl World {
     pub(super) async fn create_with(&self, change: impl FnOnce(&mut BackupOptions)) -> Result<Backup> {
         let mut options = BackupOptions::default();
         change(&mut options);
-        create::run(&self.job(0).0, &self.history(), self, options).await
+        create::run(&self.job(0).0, &self.history(), self, options, false).await
     }
 
     /// Keeps one complete backup.
