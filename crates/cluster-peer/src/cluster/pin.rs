@@ -258,7 +258,7 @@ impl MainCluster {
 
     /// The volunteers that get the blocks of an add, because its pin is for every peer. They may be unable to fetch them.
     pub(super) async fn volunteers_for(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
-        if !self.with_defaults(pin)?.is_everywhere() {
+        if !self.with_defaults(pin).is_ok_and(|pin| pin.is_everywhere()) {
             return Ok(Vec::new());
         }
         let staying = &self.roster.present().await? - &self.roster.draining();
