@@ -184,7 +184,18 @@ impl BackupComponent {
         }
     }
 
-    pub(crate) fn begin(self: Arc<Self>, task: Task) -> Result<Started<BackupReport>, ClusterError> {
+    /// Waits until no job is running. Orders that arrive meanwhile are refused, so they cannot starve the schedule.
+    pub(crate) async fn begin_in_turn(self: Arc<Self>, task: Task) -> Result<Started<BackupReport>, ClusterError> {
+        let turn = Arc::clone(&self.jobs).acquire_owned().await.ok();
+        self.begin(task, turn)
+    }
+
+    /// Without a `turn`, this is refused while another job runs.
+    fn begin(
+        self: Arc<Self>,
+        task: Task,
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Result<Started<BackupReport>, ClusterError> {
         let config = self.config.get();
         if config.location.is_empty() {
             return Err(ClusterError::Invalid(NO_LOCATION.into()));
@@ -195,7 +206,8 @@ impl BackupComponent {
         let tasks = self.tasks.get().cloned().ok_or(ClusterError::NotReady("the peer is starting"))?;
         let turns = if matches!(task, Task::Ordered(BackupOrder::List, _)) { &self.lists } else { &self.jobs };
         let busy = "this peer is already making, verifying, pruning or restoring a backup (retry when that has ended)";
-        let turn = Arc::clone(turns).try_acquire_owned().map_err(|_| ClusterError::Invalid(busy.into()))?;
+        let turn = turn.or_else(|| Arc::clone(turns).try_acquire_owned().ok());
+        let turn = turn.ok_or_else(|| ClusterError::Invalid(busy.into()))?;
         let (tx, mut rx) = mpsc::channel(REPORTS_AHEAD);
         let listed = task.job_kind().map(|kind| tasks.jobs().begin(self.parts.rpc.me(), kind, &self.parts.clock));
         let stopping = tasks.stopping();
@@ -430,7 +442,7 @@ impl Component for BackupComponent {
 #[async_trait]
 impl Backups for BackupComponent {
     fn run(self: Arc<Self>, order: BackupOrder, options: BackupOptions) -> Result<Started<BackupReport>, ClusterError> {
-        self.begin(Task::Ordered(order, options))
+        self.begin(Task::Ordered(order, options), None)
     }
 
     async fn health(&self) -> Result<BackupHealth, ClusterError> {

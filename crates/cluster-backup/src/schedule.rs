@@ -85,8 +85,8 @@ impl Schedule {
         let mut options = BackupOptions::default();
         options.only_lost = true;
         let order = RestoreOrder { is_dry_run: !config.repair, ..RestoreOrder::default() };
-        let has_run = carry_out(this, Task::Ordered(BackupOrder::Restore(order.into()), options)).await?.is_some();
-        if has_run && !(config.repair && history.read().await?.has_restorable()) {
+        carry_out(this, Task::Ordered(BackupOrder::Restore(order.into()), options)).await?;
+        if !(config.repair && history.read().await?.has_restorable()) {
             self.searched = Some((now + SEARCHED_EVERY, lost, config.repair));
         }
         Ok(())
@@ -257,8 +257,7 @@ async fn run_round(
     history: &History<PeerMemory>,
     due: Due,
 ) -> Result<Step, ClusterError> {
-    let backup = Task::ScheduledBackup { is_early: due == Due::ByDamage };
-    let Some(made) = carry_out(this, backup).await.transpose() else { return Ok(Step::Skipped) };
+    let made = carry_out(this, Task::ScheduledBackup { is_early: due == Due::ByDamage }).await;
     if made.is_err() {
         this.pause(RETRIED_AFTER.min(config.interval.get()));
     } else {
@@ -278,10 +277,8 @@ async fn check_and_prune(
     history: &History<PeerMemory>,
     checks: bool,
 ) -> Result<Step, ClusterError> {
-    if checks {
-        history.set_upkeep(this.now()).await?;
-    }
-    let mut outcome = Ok(None);
+    let begun = this.now();
+    let mut outcome = Ok(BackupTotals::default());
     if checks && config.check_interval.0 > 0 {
         let share = config.interval.get().div_duration_f64(config.check_interval.get());
         outcome = carry_out(this, Task::ScheduledCheck { share }).await;
@@ -289,6 +286,10 @@ async fn check_and_prune(
     let has_backups = history.read().await?.last_finished(&history.place).is_some() || history.inherited.is_some();
     if has_backups && !config.retention().is_empty() {
         outcome = outcome.and(carry_out(this, Task::ScheduledPrune).await);
+    }
+    // Also after a failure, which `health` reports. An interruption does not get here, so the next round repeats both.
+    if checks {
+        history.set_upkeep(begun).await?;
     }
     outcome.map(|_| Step::Done)
 }
@@ -304,9 +305,9 @@ async fn end_orphaned_plans(this: &BackupComponent, history: &History<PeerMemory
     Ok(())
 }
 
-/// Returns when the job has finished. `None`: it did not begin, because another one is running.
-async fn carry_out(this: &Arc<BackupComponent>, task: Task) -> Result<Option<BackupTotals>, ClusterError> {
-    let Ok((_, mut reports)) = Arc::clone(this).begin(task) else { return Ok(None) };
+/// Returns when the job has finished.
+async fn carry_out(this: &Arc<BackupComponent>, task: Task) -> Result<BackupTotals, ClusterError> {
+    let (_, mut reports) = Arc::clone(this).begin_in_turn(task).await?;
     let mut logged = 0;
     let mut done = None;
     while let Some(page) = reports.try_next().await? {
@@ -330,7 +331,7 @@ async fn carry_out(this: &Arc<BackupComponent>, task: Task) -> Result<Option<Bac
             }
         }
     }
-    done.map(Some).ok_or(ClusterError::NotReady("the job has ended without a result"))
+    done.ok_or(ClusterError::NotReady("the job has ended without a result"))
 }
 
 #[cfg(test)]

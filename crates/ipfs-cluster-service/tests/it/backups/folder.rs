@@ -311,11 +311,7 @@ fn proc_the_schedule_prunes_while_backups_on_request_leave_it_none_to_make() {
     cluster.ctl(0, "backup create");
     let first = cluster.ctl(0, "backup ls");
 
-    until(&cluster.peers[0], &["backup", "create"], |_| {
-        // Only one job runs at a time.
-        std::thread::sleep(std::time::Duration::from_secs(1));
-        !folder.path().join("backups").join(&first[..29]).exists()
-    });
+    until(&cluster.peers[0], &["backup", "create"], |_| !folder.path().join("backups").join(&first[..29]).exists());
 }
 
 #[test]
