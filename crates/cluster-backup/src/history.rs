@@ -4,7 +4,7 @@
 //! ```text
 //! backup/made/ID/PLACE         a backup that the cluster has begun, finished or found at its first one, until it is pruned
 //! backup/at/PLACE/plan         the schedule of a location, so that all members notice if its peer is gone
-//! backup/at/PLACE/upkeep       when the schedule last began its check and its prune
+//! backup/at/PLACE/upkeep       when the last check and prune of the schedule began that have both ended
 //! backup/at/PLACE/checked      the result of the last check
 //! backup/at/PLACE/vanished     the IDs of finished backups that the location lacks
 //! backup/at/PLACE/suspect      the packs that jobs have found damaged since the last backup. The next one retires them
@@ -25,7 +25,7 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
-use crate::manifest::{self, Flaw, MANIFEST, STARTED, Stored, time_of};
+use crate::manifest::{self, EARLY, Flaw, MANIFEST, STARTED, Stored, time_of};
 use crate::pack;
 use cluster_types::account::{RecordEdits, Records};
 use cluster_types::backup::{Backup, BackupState, Restorable};
@@ -169,6 +169,12 @@ impl Made {
     fn finished(backup: &Backup, sequence: u64, series: u64) -> Self {
         let is_incomplete = backup.state == BackupState::Incomplete;
         Self { pins_incomplete: Some(backup.pins_incomplete), is_incomplete, ..Self::running(sequence, series) }
+    }
+
+    /// `None` unless the backup has an intact manifest.
+    fn found(backup: &Stored, series: u64) -> Option<Self> {
+        let made = Self::finished(&backup.summary(), backup.intact_manifest()?.sequence, series);
+        Some(Self { is_found: true, is_early: backup.objects.contains_key(EARLY), ..made })
     }
 
     fn running(sequence: u64, series: u64) -> Self {
@@ -434,7 +440,7 @@ impl<M: Memory> History<M> {
         }
         if takes_over || remembered.last_finished(&self.place).is_none() {
             for backup in survey.backups.iter().rev().take(MADE_MAX) {
-                let found = backup.intact_manifest().map(|it| Made::finished(&backup.summary(), it.sequence, series));
+                let found = Made::found(backup, series);
                 let is_found = !remembered.has_made(&backup.id);
                 edits.extend(found.map(|made| edit(self.key_of(&backup.id), Some(Made { is_found, ..made }))));
             }
@@ -528,10 +534,8 @@ impl<M: Memory> History<M> {
         let remembered = self.read().await?;
         let is_forgotten = |backup: &&&Stored| !remembered.places_of(&backup.id).iter().any(|place| self.is_own(place));
         let forgotten = kept.iter().rev().take(MADE_MAX).filter(is_forgotten);
-        let found = Vec::from_iter(forgotten.filter_map(|backup| {
-            let made = Made::finished(&backup.summary(), backup.intact_manifest()?.sequence, survey.series);
-            Some((&backup.id, Made { is_found: true, ..made }))
-        }));
+        let found =
+            Vec::from_iter(forgotten.filter_map(|backup| Some((&backup.id, Made::found(backup, survey.series)?))));
         if found.is_empty() {
             return Ok(());
         }

@@ -332,6 +332,12 @@ async fn an_early_backup_takes_neither_the_turn_nor_the_place_of_a_regular_one()
 
     assert!(regular.is_some() && last_regular().await == regular);
     assert_eq!(world.finished().await, [0, 2].map(|at| all[at].clone()));
+
+    // As after an interrupted prune.
+    let survey = history.survey(&world.bucket(0)).await.unwrap();
+    history.forget(&all[2], &survey).await.unwrap();
+    history.adopt(&world.bucket(0), &Vec::from_iter(&survey.backups), &survey).await.unwrap();
+    assert_eq!((history.read().await.unwrap().made(&history.place).len(), last_regular().await), (2, regular));
 }
 
 #[tokio::test(start_paused = true)]
