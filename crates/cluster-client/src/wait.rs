@@ -23,7 +23,8 @@ pub struct WaitFor {
     /// The status to wait for.
     pub target: TrackerStatus,
     /// The number of peers that must have this status. 0 or less: all peers, but when waiting for `pinned` not those
-    /// where the pin is `remote`.
+    /// where the pin is `remote`. For `pinned`, followers that [take a pin by themselves](Client::remove_volunteers) cannot
+    /// stand in for other peers.
     pub limit: i64,
     /// The time between two requests, if the change feed cannot report the status.
     pub interval: Duration,
@@ -103,7 +104,8 @@ impl Client {
         loop {
             let info = self.status(&wait.cid, false).await?;
             seen(&info);
-            if wait.is_reached_after(begun.elapsed(), &info)? {
+            if wait.is_reached_after(begun.elapsed(), &info)? && self.is_reached_without_volunteers(wait, &info).await?
+            {
                 return Ok(info);
             }
             let Some(events) = &mut feed else {
@@ -117,6 +119,38 @@ impl Client {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Removes the followers from the statuses of pins for every peer that only some peers have pinned. A follower can give up such a
+    /// copy at any time.
+    ///
+    /// # Errors
+    /// When a request failed.
+    pub async fn remove_volunteers(&self, infos: &mut [GlobalPinInfo]) -> Result<(), ClientError> {
+        let is_doubtful = |info: &&mut GlobalPinInfo| {
+            let pinned = info.peer_map.values().filter(|at| at.status == TrackerStatus::PINNED).count();
+            info.allocations.iter().flatten().next().is_none() && (1..info.peer_map.len()).contains(&pinned)
+        };
+        let doubtful = Vec::from_iter(infos.iter_mut().filter(is_doubtful));
+        let Some(cid) = doubtful.first().and_then(|info| info.cid) else { return Ok(()) };
+        // An explanation lists only the other peers, which are the same for all such pins.
+        let counted = match self.explain(&cid).await {
+            Ok(explanation) => explanation.peers,
+            // The reference explains nothing.
+            Err(ClientError::Api { code: 404, .. }) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        doubtful.into_iter().for_each(|info| info.peer_map.retain(|peer, _| counted.iter().any(|it| it.peer == *peer)));
+        Ok(())
+    }
+
+    async fn is_reached_without_volunteers(&self, wait: &WaitFor, info: &GlobalPinInfo) -> Result<bool, WaitError> {
+        if wait.target != TrackerStatus::PINNED {
+            return Ok(true);
+        }
+        let mut counted = [info.clone()];
+        self.remove_volunteers(&mut counted).await?;
+        wait.is_reached(&counted[0])
     }
 }
 

@@ -40,12 +40,7 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// Waits if requested. Then shows the status, or with `--no-status` the pin.
 pub(super) async fn finish(context: &Context, pin: &Pin, args: &Wait, goal: Goal) -> Result<(), Failure> {
     let seen = if args.wait {
-        let wait_for = |limit| wait(context, pin.cid, pin.kind, goal, limit, args.wait_timeout);
-        let limit = limit(args.wait_limit, goal, pin);
-        let info = wait_for(limit).await?;
-        // Another owner wants it at every peer. Then the first copies can be those of followers, on which nothing relies.
-        let is_everywhere = pin.kind == PinType::Data && info.allocations.as_ref().is_some_and(Vec::is_empty);
-        Some(if args.wait_limit.is_none() && limit > 0 && is_everywhere { wait_for(0).await? } else { info })
+        Some(wait(context, pin.cid, pin.kind, goal, limit(args.wait_limit, goal, pin), args.wait_timeout).await?)
     } else {
         None
     };

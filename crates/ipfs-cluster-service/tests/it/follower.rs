@@ -121,6 +121,13 @@ async fn proc_a_follower_replicates_three_peers_and_is_excluded_from_their_gc() 
     assert!(by_peer.len() == 3 && !by_peer.contains_key(&id), "gc included the follower: {collected}");
     let (said, done) = follower.ctl(&["ipfs", "gc", "--local"]);
     assert!(done, "the follower can run gc itself: {said}");
+
+    let rare = cid(60).to_string();
+    places.iter().for_each(|place| _ = place.kubo.world().missing.insert(rare.clone()));
+    peers[0].ctl(&["pin", "add", &rare]);
+    crate::embedded::until(&peers[0], &rare, "PINNED");
+    let waited = peers[0].ctl(&["pin", "add", "--wait", "--wait-limit", "1", "--wait-timeout", "3s", &rare]);
+    assert!(waited.stderr.contains("deadline exceeded"), "the copy of the follower has ended the wait: {waited:?}");
     for peer in &mut peers {
         assert!(peer.stop().success());
     }

@@ -118,29 +118,8 @@ fn groups<'a>(cids: impl IntoIterator<Item = &'a Cid>) -> Vec<Vec<Cid>> {
 
 async fn statuses(client: &Client, cids: &[Cid]) -> Result<Vec<GlobalPinInfo>, ClientError> {
     let mut infos: Vec<_> = in_time(async { client.status_all("", cids, false).await?.try_collect().await }).await?;
-    remove_volunteers(client, &mut infos).await?;
+    in_time(client.remove_volunteers(&mut infos)).await?;
     Ok(infos)
-}
-
-/// A follower can give up a pin for every peer at any time. An explanation lists only the other peers, which are the same for all
-/// such pins.
-async fn remove_volunteers(client: &Client, infos: &mut [GlobalPinInfo]) -> Result<(), ClientError> {
-    let is_doubtful = |info: &&mut GlobalPinInfo| {
-        let is_for_all = info.allocations.iter().flatten().next().is_none();
-        is_for_all
-            && has_status(info, TrackerStatus::PINNED)
-            && has_status(info, TrackerStatus(!TrackerStatus::PINNED.0))
-    };
-    let doubtful = Vec::from_iter(infos.iter_mut().filter(is_doubtful));
-    let Some(cid) = doubtful.first().and_then(|info| info.cid) else { return Ok(()) };
-    let counted = match in_time(client.explain(&cid)).await {
-        Ok(explanation) => explanation.peers,
-        // The reference explains nothing.
-        Err(ClientError::Api { code: 404, .. }) => return Ok(()),
-        Err(error) => return Err(error),
-    };
-    doubtful.into_iter().for_each(|info| info.peer_map.retain(|peer, _| counted.iter().any(|it| it.peer == *peer)));
-    Ok(())
 }
 
 async fn in_time<T>(read: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
