@@ -107,6 +107,7 @@ pub struct FakeConnector {
     /// CIDs whose checks wait until they are let go.
     held_checks: watch::Sender<BTreeSet<Cid>>,
     holds_flushes: watch::Sender<bool>,
+    holds_blocks: watch::Sender<bool>,
     /// The reader of the damage.
     reader: Mutex<Option<UnboundedSender<Damage>>>,
 }
@@ -152,6 +153,7 @@ impl Default for FakeConnector {
             source: Mutex::default(),
             held_checks: watch::Sender::default(),
             holds_flushes: watch::Sender::default(),
+            holds_blocks: watch::Sender::default(),
             reader: Mutex::default(),
         }
     }
@@ -205,6 +207,11 @@ impl FakeConnector {
     /// Makes flushes wait, as at a disk that hangs, or lets them go.
     pub fn hold_flushes(&self, are_held: bool) {
         self.holds_flushes.send_replace(are_held);
+    }
+
+    /// Makes uploads of blocks wait, or lets them go.
+    pub fn hold_blocks(&self, are_held: bool) {
+        self.holds_blocks.send_replace(are_held);
     }
 
     /// Damages the content of a CID, if the daemon has it. Only a check finds that out.
@@ -449,6 +456,7 @@ impl IpfsConnector for FakeConnector {
 
     async fn block_put(&self, mut blocks: Blocks) -> Result<(), ConnectorError> {
         drop(self.called("block_put".into())?);
+        let _the_sender_is_ours = self.holds_blocks.subscribe().wait_for(|is_held| !is_held).await.is_ok();
         while let Some(block) = blocks.next().await {
             let block = block.map_err(|error| ConnectorError::Invalid(error.to_string()))?;
             let mut world = self.called(format!("block {}", block.cid))?;

@@ -2,14 +2,16 @@
 //! the speed.
 //!
 //! If a peer fails, it is dropped as long as another one is left. An add pins the content at the failed peer anyway,
-//! which then fetches the blocks. Volunteers get the blocks too, but do not count.
+//! which then fetches the blocks. Volunteers get the blocks too, but do not count, and are dropped if they are slow.
 
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::Block;
+use cluster_component::ports::{Block, Clock, in_time};
 use cluster_component::rpc::{IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::PeerId;
-use futures::future::join_all;
+use futures::future::{Either, join_all, select};
 use futures::{StreamExt, TryStreamExt};
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The number of blocks that can wait for each peer.
@@ -18,6 +20,9 @@ const BLOCKS_AHEAD: usize = 16;
 /// A block counts once for each time that it has this size, so that about 4 MiB wait.
 const BLOCK_BYTES: usize = 256 << 10;
 
+/// How long the streams wait for volunteers in all, and once more at their end. Anybody can be one, on any line.
+const VOLUNTEERS_AWAITED: Duration = Duration::from_secs(5);
+
 /// The peers that have stored all blocks. There is at least one.
 pub(super) type Outcome = Result<Vec<PeerId>, ClusterError>;
 
@@ -25,6 +30,9 @@ pub(super) type Outcome = Result<Vec<PeerId>, ClusterError>;
 pub(super) struct Destinations {
     /// Each with whether its peer counts.
     open: Vec<(bool, mpsc::Sender<Result<Block, RpcError>>)>,
+    clock: Arc<dyn Clock>,
+    /// What is left of [`VOLUNTEERS_AWAITED`].
+    patience: Duration,
 }
 
 impl Destinations {
@@ -32,6 +40,7 @@ impl Destinations {
     /// its result is the outcome of all streams.
     pub(super) fn open(
         rpc: &Rpc,
+        clock: &Arc<dyn Clock>,
         peers: &[PeerId],
         volunteers: &[PeerId],
     ) -> (Self, impl Future<Output = Outcome> + use<>) {
@@ -53,8 +62,19 @@ impl Destinations {
             });
             open.push((peers.contains(&peer), sender));
         }
-        let counted = peers.len();
-        (Self { open }, async move { outcome(join_all(uploads).await.into_iter().take(counted).collect()) })
+        let to_volunteers = join_all(uploads.split_off(peers.len()));
+        let destinations = Self { open, clock: Arc::clone(clock), patience: VOLUNTEERS_AWAITED };
+        let clock = Arc::clone(clock);
+        let ended = async move {
+            match select(join_all(uploads), to_volunteers).await {
+                Either::Left((counted, to_volunteers)) => {
+                    in_time(&*clock, VOLUNTEERS_AWAITED, to_volunteers).await;
+                    outcome(counted)
+                }
+                Either::Right((_, counted)) => outcome(counted.await),
+            }
+        };
+        (destinations, ended)
     }
 
     /// Sends a block to every peer that still accepts blocks.
@@ -65,8 +85,16 @@ impl Destinations {
         let most = BLOCKS_AHEAD / (block.data.len() / BLOCK_BYTES).clamp(1, BLOCKS_AHEAD);
         let free = BLOCKS_AHEAD + 1 - most;
         let mut at = 0;
-        while let Some((_, sender)) = self.open.get(at) {
-            if let Some(place) = sender.reserve_many(free).await.ok().and_then(|mut places| places.next()) {
+        while let Some((counts, sender)) = self.open.get(at) {
+            let places = if *counts || sender.capacity() >= free {
+                Some(sender.reserve_many(free).await)
+            } else {
+                let begun = self.clock.now().mono;
+                let places = in_time(&*self.clock, self.patience, sender.reserve_many(free)).await;
+                self.patience = self.patience.saturating_sub(self.clock.now().mono.saturating_sub(begun));
+                places
+            };
+            if let Some(place) = places.and_then(|places| places.ok()?.next()) {
                 place.send(Ok(block.clone()));
                 at += 1;
                 continue;
@@ -87,8 +115,9 @@ impl Destinations {
     /// Ends all streams with an error, so that no peer takes a part of the blocks for all of them.
     pub(super) async fn fail(&self, error: &ClusterError) {
         let failed = RpcError::new(RpcErrorKind::Failed, error.to_string());
-        for (_, sender) in &self.open {
-            let _ended = sender.send(Err(failed.clone())).await;
+        for (counts, sender) in &self.open {
+            let limit = (!counts).then_some(Duration::ZERO);
+            let _ended = in_time(&*self.clock, limit, sender.send(Err(failed.clone()))).await;
         }
     }
 }

@@ -92,7 +92,7 @@ impl BlockIngest {
     where
         F: Future<Output = (Destinations, Result<T, ClusterError>)>,
     {
-        let (destinations, uploads) = Destinations::open(&self.rpc, peers, &self.volunteers);
+        let (destinations, uploads) = Destinations::open(&self.rpc, &self.clock, peers, &self.volunteers);
         let producer = async move {
             let (destinations, produced) = produce(destinations).await;
             let have_ended = destinations.have_ended();

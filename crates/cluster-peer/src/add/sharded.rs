@@ -19,7 +19,7 @@ use cluster_types::{AddParams, Added, Cid, Owner, PeerId, Pin, PinMode, PinOptio
 use dag::shard::LINKS_MAX;
 use futures::channel::oneshot;
 use futures::future::{Either, join_all, select};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -48,6 +48,8 @@ pub(super) struct Shards {
     allowance: Allowance,
     open: Option<Shard>,
     done: Vec<Pin>,
+    /// The peers that have stored the cluster DAG.
+    list_holders: Vec<PeerId>,
     /// `None` if the client wants nothing to be pinned.
     hold: Option<PartsHold>,
     /// The parts that can have a request of the hold.
@@ -67,25 +69,6 @@ struct Shard {
 }
 
 impl Shard {
-    async fn open(rpc: &Rpc, tasks: &TaskScope, options: &PinOptions) -> Result<Self, ClusterError> {
-        let pin = Pin::new(Cid(Default::default()), options.clone());
-        Ok(Self::to(rpc, tasks, allocate(rpc, pin.clone()).await?, &volunteers(rpc, pin).await?))
-    }
-
-    fn to(rpc: &Rpc, tasks: &TaskScope, allocations: Vec<PeerId>, volunteers: &[PeerId]) -> Self {
-        let (blocks, stored) = Destinations::open(rpc, &allocations, volunteers);
-        let (mut outcome, received) = oneshot::channel();
-        let task = async move {
-            let ended = match select(pin!(stored), outcome.cancellation()).await {
-                Either::Left((ended, _)) => ended,
-                Either::Right(_) => return,
-            };
-            let _nobody_waits = outcome.send(ended);
-        };
-        tasks.spawn_isolated("add-shard", tasks.until_stopped(Box::pin(patience::carry(task))));
-        Self { allocations, blocks, stored: Some(received), links: Vec::new(), size: 0 }
-    }
-
     async fn send(&mut self, block: Block) -> Result<(), ClusterError> {
         match self.blocks.send(block).await {
             Ok(()) => Ok(()),
@@ -94,16 +77,15 @@ impl Shard {
         }
     }
 
-    /// Ends the shard with the node that links to its blocks. Returns the CID of that node, and the shard's peers.
-    async fn finish(mut self) -> Result<(Cid, Vec<PeerId>), ClusterError> {
+    /// Ends the shard with the node that links to its blocks. Returns the CID of that node, the shard's peers, and those that have stored it.
+    async fn finish(mut self) -> Result<(Cid, Vec<PeerId>, Vec<PeerId>), ClusterError> {
         let links: Vec<_> = self.links.iter().map(|cid| **cid).collect();
         let node = dag::shard::node(&links);
         let top = Cid(node.cid);
         self.send(Block::verified(top, node.data)).await?;
         let Self { allocations, blocks, mut stored, .. } = self;
         drop(blocks);
-        ended(&mut stored).await?;
-        Ok((top, allocations))
+        Ok((top, allocations, ended(&mut stored).await?))
     }
 }
 
@@ -138,9 +120,31 @@ impl Shards {
             allowance: Allowance::default(),
             open: None,
             done: Vec::new(),
+            list_holders: Vec::new(),
             hold,
             held: Vec::new(),
         })
+    }
+
+    /// Opens the streams to these peers, or else to newly allocated ones.
+    async fn open_shard(&self, peers: Option<Vec<PeerId>>) -> Result<Shard, ClusterError> {
+        let pin = Pin::new(Cid(Default::default()), self.options.clone());
+        let allocations = match peers {
+            Some(peers) => peers,
+            None => allocate(&self.rpc, pin.clone()).await?,
+        };
+        let volunteers = volunteers(&self.rpc, pin).await?;
+        let (blocks, stored) = Destinations::open(&self.rpc, &self.clock, &allocations, &volunteers);
+        let (mut outcome, received) = oneshot::channel();
+        let task = async move {
+            let ended = match select(pin!(stored), outcome.cancellation()).await {
+                Either::Left((ended, _)) => ended,
+                Either::Right(_) => return,
+            };
+            let _nobody_waits = outcome.send(ended);
+        };
+        self.tasks.spawn_isolated("add-shard", self.tasks.until_stopped(Box::pin(patience::carry(task))));
+        Ok(Shard { allocations, blocks, stored: Some(received), links: Vec::new(), size: 0 })
     }
 
     /// Pins a part under the hold, and has a peer that has stored its blocks protect them.
@@ -153,8 +157,8 @@ impl Shards {
     }
 
     async fn protect(&self, logged: &Pin, sent: &Pin) -> Result<(), ClusterError> {
-        let stored = if sent.kind == PinType::Shard { sent.allocations.clone() } else { vec![self.rpc.me()] };
-        protect(&self.rpc, &*self.clock, logged, &stored, Origin::Files).await.map(drop)
+        let stored = if sent.kind == PinType::Shard { &sent.allocations } else { &self.list_holders };
+        protect(&self.rpc, &*self.clock, logged, stored, Origin::Files).await.map(drop)
     }
 
     /// Pins the root of [`finish`](Self::finish).
@@ -208,10 +212,11 @@ impl Shards {
             Some(shard) => Some(self.close(shard).await?),
             None => None,
         };
-        let shard = match &mut self.open {
+        let shard = match self.open.take() {
             Some(shard) => shard,
-            open => open.insert(Shard::open(&self.rpc, &self.tasks, &self.options).await?),
+            None => self.open_shard(None).await?,
         };
+        let shard = self.open.insert(shard);
         shard.size += size;
         shard.links.push(block.cid);
         shard.send(block).await?;
@@ -236,7 +241,7 @@ impl Shards {
             let text = format!("more than {LINKS_MAX} shards: add with a shard-size of more than {} bytes", self.limit);
             return Err(ClusterError::Invalid(text));
         }
-        let (cid, allocations) = shard.finish().await?;
+        let (cid, allocations, _) = shard.finish().await?;
         let previous = self.done.last().map(|before| before.cid);
         let pin =
             Pin { allocations: allocations.clone(), ..sharded::shard(cid, number, previous, size, &self.options) };
@@ -252,7 +257,7 @@ impl Shards {
         }
     }
 
-    /// Ends the last shard, and stores the cluster DAG at this peer. Returns the lines about both for the client, and
+    /// Ends the last shard, and stores the cluster DAG at this peer and at those of that shard. Returns the lines about both for the client, and
     /// the pin of the root.
     ///
     /// # Errors
@@ -262,9 +267,11 @@ impl Shards {
             return Err(ClusterError::Body("there is nothing to shard: all content is inlined in CIDs".into()));
         };
         let shard = self.close(last).await?;
-        let mut top = Shard::to(&self.rpc, &self.tasks, vec![self.rpc.me()], &[]);
+        let peers = BTreeSet::from_iter(shard.allocations.iter().copied().chain([self.rpc.me()]));
+        let mut top = self.open_shard(Some(Vec::from_iter(peers))).await?;
         top.links = self.done.iter().map(|pin| pin.cid).collect();
-        let (cid, _) = top.finish().await?;
+        let (cid, _, stored) = top.finish().await?;
+        self.list_holders = stored;
         let list = sharded::list(cid, root, &self.options);
         let size = self.done.iter().map(|pin| pin.options.shard_size).sum();
         let line = Added { name: list.options.name.clone(), cid: Some(cid), size, ..Added::default() };

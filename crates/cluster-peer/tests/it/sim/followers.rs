@@ -4,11 +4,13 @@ use super::cluster::{Cluster, cid, copies};
 use super::folders::folder_of;
 use super::peer::{Setup, name_of, setup};
 use super::uploads::{Uploads, root};
-use cluster_component::component::{Copies, GcRoots, Members as _, Pins as _, Reports as _};
+use cluster_component::component::{Copies, GcRoots, Members as _, Part, PartKind, Pins as _, Reports as _};
+use cluster_testkit::chance::xorshift;
 use cluster_types::health::Condition;
 use cluster_types::trash::{Remains, TrashQuery};
-use cluster_types::{DrainOrder, Pin, PinOptions, TrackerStatus};
-use futures::TryStreamExt;
+use cluster_types::{AddParams, DrainOrder, Pin, PinOptions, TrackerStatus};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::time::Duration;
 
 /// Peer 0 is that follower. Nobody trusts it.
 fn with_members(count: usize) -> Cluster {
@@ -175,6 +177,35 @@ fn a_follower_gets_an_upload_which_fails_unless_a_member_stores_it() {
 
     assert_eq!(add(), Ok(()));
     assert!(cluster.peers[0].daemon.world().blocks.contains_key(&root(1)));
+}
+
+#[test]
+fn a_follower_that_takes_no_blocks_delays_an_upload_only_for_seconds() {
+    for chunker in ["size-1000000", "size-100"] {
+        let cluster = with_members(1);
+        cluster.peers[0].daemon.hold_blocks(true);
+        let kind = PartKind::File(stream::iter([Ok(xorshift(1, 5_000).into())]).boxed());
+        let parts = stream::iter([Ok(Part { path: "file".into(), kind, mode: None, mtime: None })]).boxed();
+        let params = AddParams { chunker: chunker.into(), ..AddParams::default() };
+        let adder = cluster.peers[1].adder();
+
+        let add = async move { adder.add(Box::new(()), params, parts).try_collect::<Vec<_>>().await };
+        let added = cluster.scheduler.complete(Duration::from_secs(15), add);
+
+        assert!(matches!(added, Some(Ok(_))), "{chunker}: {added:?}");
+    }
+}
+
+#[test]
+fn a_follower_gets_the_list_of_shards_with_an_upload() {
+    let cluster = with_members(1);
+    let adder = cluster.peers[1].adder();
+    let options = PinOptions { shard_size: 250, ..PinOptions::default() };
+
+    cluster.ask(1, |_| async move { Uploads::default().add(adder, 1, options, true).await }).expect("added");
+
+    let list = cluster.ask(1, |c| async move { c.pin_get(&root(1)).await }).expect("pinned").reference;
+    assert!(cluster.peers[0].daemon.world().blocks.contains_key(&list.expect("it is sharded")));
 }
 
 #[test]
