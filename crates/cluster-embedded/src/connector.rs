@@ -627,6 +627,8 @@ impl IpfsConnector for Embedded {
         }
         let looked = self.node.look_for_losses().await;
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
+        let slow = |disk| format!("the disk {disk} is very slow or hangs, and writes wait for it (check the disk)");
+        warnings.extend(self.node.store.slow_disk().map(slow));
         warnings.extend(looked.err().map(|error| format!("{NOT_KNOWN} whether all blocks are there: {error}")));
         if self.node.blocking(|node| node.store.has_untraced_damage()).await? {
             warnings.push(format!(

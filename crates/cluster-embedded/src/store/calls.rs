@@ -28,8 +28,8 @@ type Thread = Sender<Box<dyn FnOnce() + Send>>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Calls {
     threads: Option<Arc<Threads>>,
-    /// Without threads: when each running call should have returned.
-    due: Arc<Mutex<Vec<Instant>>>,
+    /// When each call began that has a caller, and its deadline in seconds.
+    running: Arc<Mutex<Vec<(Instant, u32)>>>,
 }
 
 #[derive(Debug, Default)]
@@ -48,7 +48,12 @@ impl Calls {
 
     /// Whether a caller still waits for a call that has missed its deadline.
     pub(super) fn is_overdue(&self) -> bool {
-        self.due.lock().iter().any(|due| *due <= Instant::now())
+        self.running.lock().iter().any(|(begun, secs)| begun.elapsed().as_secs() >= u64::from(*secs))
+    }
+
+    /// Whether a caller has waited longer than a read can take. Writes to the other disks can wait for it.
+    pub(super) fn is_slow(&self) -> bool {
+        self.running.lock().iter().any(|(begun, _)| begun.elapsed().as_secs() >= u64::from(QUICK_SECS))
     }
 
     /// Makes a call that moves little data.
@@ -122,19 +127,17 @@ impl Calls {
         secs: u32,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        match &self.threads {
-            None => {
-                let due = Instant::now() + Duration::from_secs(secs.into());
-                self.due.lock().push(due);
-                let result = call();
-                let mut all = self.due.lock();
-                let at = all.iter().position(|other| *other == due).expect("only this call removes it");
-                all.swap_remove(at);
-                result
-            }
+        let this = (Instant::now(), secs);
+        self.running.lock().push(this);
+        let result = match &self.threads {
+            None => call(),
             Some(threads) if threads.is_hung() => Err(no_answer()),
             Some(threads) => threads.run(secs, call),
-        }
+        };
+        let mut all = self.running.lock();
+        let at = all.iter().position(|other| *other == this).expect("only this call removes it");
+        all.swap_remove(at);
+        result
     }
 
     /// Closing a file can hang too. At a disk that hangs, it happens when that ends.
@@ -294,5 +297,22 @@ mod tests {
         };
 
         assert_eq!([is_overdue_within(3600), is_overdue_within(0), calls.is_overdue()], [false, true, false]);
+    }
+
+    #[test]
+    fn a_sync_is_reported_long_before_its_deadline() {
+        for calls in [Calls::default(), Calls::with_deadlines()] {
+            let same = calls.clone();
+            let after = move |secs| {
+                same.running.lock()[0].0 -= Duration::from_secs(secs);
+                let seen = (same.is_slow(), same.is_overdue());
+                same.running.lock()[0].0 += Duration::from_secs(secs);
+                seen
+            };
+
+            let seen = calls.slow(move || Ok([0, QUICK_SECS.into()].map(after))).expect("it returns");
+
+            assert_eq!(seen, [(false, false), (true, false)]);
+        }
     }
 }

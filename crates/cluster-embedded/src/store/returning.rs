@@ -28,6 +28,11 @@ impl Blockstore {
         self.disks.all[0].calls.is_overdue()
     }
 
+    /// A disk at which a call takes long, but can still return in time.
+    pub(crate) fn slow_disk(&self) -> Option<String> {
+        self.disks.all.iter().find(|disk| disk.calls.is_slow()).map(|disk| disk.name().to_string())
+    }
+
     /// See [`Embedded::hang_disks`](crate::Embedded::hang_disks).
     pub(crate) fn hang_disks(&self) -> impl Send + use<> {
         Vec::from_iter(self.disks.all.iter().filter_map(|disk| disk.calls.hang()))
