@@ -162,15 +162,24 @@ pub(crate) async fn build(
         connector(configuration, folder, base, &consensus, &gc_roots)?;
     let metrics = Arc::clone(&base.metrics);
     let connector: Arc<dyn IpfsConnector> = Arc::new(Metered { inner: connector, metrics });
+    let census = Census {
+        rpc: base.rpc.clone(),
+        clock: Arc::clone(&base.clock),
+        consensus: Arc::clone(&consensus),
+        state: consensus.state(),
+        monitor: Arc::clone(&monitor) as _,
+        connector: Arc::clone(&connector),
+    };
     let sizes = Arc::new(Sizes::new(usage::Parts {
         rpc: base.rpc.clone(),
+        statuses: census.asker(Question::Status),
         consensus: Arc::clone(&consensus),
         connector: Arc::clone(&connector),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
     }));
     let used = Used { consensus, connector, monitor, sizes };
-    let tracker = Arc::new(tracker(configuration, base, &used));
+    let tracker = Arc::new(tracker(configuration, base, &used, &census));
     let cluster = Arc::new(main_component(configuration, base, &used, Arc::clone(&tracker) as _));
     gc_roots.bind(&(Arc::clone(&cluster) as _));
     let Used { consensus, connector, monitor, .. } = used;
@@ -394,15 +403,8 @@ fn tracker(
     configuration: &Configuration,
     base: &Base,
     Used { consensus, connector, monitor, sizes }: &Used,
+    census: &Census,
 ) -> TrackerComponent {
-    let census = Census {
-        rpc: base.rpc.clone(),
-        clock: Arc::clone(&base.clock),
-        consensus: Arc::clone(consensus),
-        state: consensus.state(),
-        monitor: Arc::clone(monitor) as _,
-        connector: Arc::clone(connector),
-    };
     let name = configuration.cluster.peername.clone();
     let me = base.me;
     let monitor = Arc::clone(monitor);

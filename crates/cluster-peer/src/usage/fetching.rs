@@ -1,6 +1,6 @@
 //! Stops a pin of unknown size at the quota.
 //!
-//! Only the first copy can be stopped: once a peer has had all of the content, its size is known, and moves and repairs
+//! Only the first copy can be stopped: once a peer has all of the content, moves and repairs
 //! ignore quotas. Garbage collection spares the blocks of an incomplete pin, so they count until the pin is removed.
 
 use super::{Hold, Ledger, Sizes};
@@ -51,7 +51,7 @@ impl Sizes {
         {
             let Err(refusal) = self.fetch_within(room, pin, Arc::clone(&progress)).await? else { return Ok(()) };
             self.ask(std::slice::from_ref(pin), |_, _| true).await.map_err(|error| unavailable(error.into()))?;
-            if allowance()?.is_some() {
+            if allowance()?.is_some() && !self.is_held_by_other(pin.cid).await {
                 self.give_up(pin).await?;
                 return Err(ConnectorError::Forbidden(format!(
                     "{refusal}. What was fetched counts until this pin is removed"

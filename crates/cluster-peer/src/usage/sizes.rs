@@ -3,6 +3,7 @@
 
 use super::unfit::Unfit;
 use super::{Ledger, Queue};
+use crate::census::AskPeer;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::{Consensus, IpfsConnector, StateRead};
@@ -14,6 +15,7 @@ use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::feed::{keys::UNSIZED, usage};
 use cluster_types::account::{HAS_USERS, NO_USERS_FOR, Size};
+use cluster_types::copies::Counting;
 use cluster_types::store::Datastore;
 use cluster_types::{Cid, PeerId, Pin, PinProgress};
 use futures::future::join_all;
@@ -38,6 +40,8 @@ const PAUSES: Backoff = Backoff::new(PAUSE_MIN, Duration::from_secs(5));
 pub struct Parts {
     /// Asks the holders of content for its size.
     pub rpc: Rpc,
+    /// Asks for the status of copies.
+    pub statuses: AskPeer,
     /// The pinset.
     pub consensus: Arc<dyn Consensus>,
     /// The IPFS daemon.
@@ -71,6 +75,7 @@ pub struct Sizes {
     pub(crate) unfit: Unfit,
     consensus: Arc<dyn Consensus>,
     rpc: Rpc,
+    statuses: AskPeer,
     pub(super) clock: Arc<dyn Clock>,
     /// Whether the cluster has users, and until when that is not read again.
     has_users: parking_lot::Mutex<(bool, Duration)>,
@@ -79,7 +84,7 @@ pub struct Sizes {
 impl Sizes {
     /// Creates the counter. The main component starts it.
     #[must_use]
-    pub fn new(Parts { rpc, consensus, connector, store, clock }: Parts) -> Self {
+    pub fn new(Parts { rpc, statuses, consensus, connector, store, clock }: Parts) -> Self {
         let state = consensus.state();
         let ledger = Arc::new(Ledger::new(Arc::clone(&state), store));
         Self {
@@ -90,6 +95,7 @@ impl Sizes {
             unfit: Unfit::default(),
             consensus,
             rpc,
+            statuses,
             clock,
             has_users: Default::default(),
         }
@@ -142,19 +148,29 @@ impl Sizes {
 
     /// Asks the chosen members about each pin, and counts what they know.
     pub(super) async fn ask(&self, pins: &[Pin], is_asked: fn(&Pin, &PeerId) -> bool) -> Result<(), StateError> {
-        let members = self.consensus.peers().await.unwrap_or_default().into_iter();
-        let asked =
-            members.filter(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer)).map(|peer| async move {
-                let cids: Vec<Cid> = pins.iter().filter(|pin| is_asked(pin, &peer)).map(|pin| pin.cid).collect();
-                let answer =
-                    (!cids.is_empty()).then(|| self.rpc.call::<Accounts::Sizes>(Target::Peer(peer), cids.clone()))?;
-                Some(cids.into_iter().zip(in_time(&*self.clock, ANSWER_MAX, answer).await?.ok()?))
-            });
+        let asked = self.trusted_others().await.into_iter().map(|peer| async move {
+            let cids: Vec<Cid> = pins.iter().filter(|pin| is_asked(pin, &peer)).map(|pin| pin.cid).collect();
+            let answer =
+                (!cids.is_empty()).then(|| self.rpc.call::<Accounts::Sizes>(Target::Peer(peer), cids.clone()))?;
+            Some(cids.into_iter().zip(in_time(&*self.clock, ANSWER_MAX, answer).await?.ok()?))
+        });
         let mut sizes = BTreeMap::<Cid, Size>::new();
         for (cid, size) in join_all(asked).await.into_iter().flatten().flatten() {
             sizes.entry(cid).and_modify(|known| *known = size.max(*known)).or_insert(size);
         }
         blocking(|| self.ledger.count(sizes))
+    }
+
+    /// Whether another member has all of the content. A Go peer cannot say its size.
+    pub(super) async fn is_held_by_other(&self, cid: Cid) -> bool {
+        let ask = |peer| in_time(&*self.clock, ANSWER_MAX, (self.statuses)(peer, vec![cid]));
+        let answers = join_all(self.trusted_others().await.into_iter().map(ask)).await;
+        answers.iter().flatten().flatten().any(|copy| copy.state.counts(Counting::Staying))
+    }
+
+    async fn trusted_others(&self) -> Vec<PeerId> {
+        let members = self.consensus.peers().await.unwrap_or_default().into_iter();
+        members.filter(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer)).collect()
     }
 
     /// The size of a copy that the daemon has pinned. It is read only if the daemon has reported no bytes.

@@ -63,6 +63,7 @@ impl World {
         };
         let tracker = Arc::new(stateless(&StatelessConfig::default(), parts));
         let sizes = Arc::new(Sizes::new(usage::Parts {
+            statuses: answering(CopyState::Whole),
             rpc: rpc.clone(),
             consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),

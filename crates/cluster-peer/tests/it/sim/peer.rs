@@ -369,6 +369,7 @@ impl Peer {
             connector: Arc::clone(&connector),
         };
         let sizes = Arc::new(Sizes::new(usage::Parts {
+            statuses: census.asker(Question::Status),
             rpc: rpc.clone(),
             consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),

@@ -6,9 +6,10 @@ use super::raft::founded_by;
 use cluster_component::component::{Copies as _, Pins as _, Reports as _};
 use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_core::pinset::complete::{self, Complete};
+use cluster_types::account::Account;
 use cluster_types::integrity::CheckResult;
 use cluster_types::problem::ProblemKind;
-use cluster_types::{Condition, Edit, GoDuration, Pin, PinOptions, RepoStat};
+use cluster_types::{Condition, Edit, GoDuration, Owner, Pin, PinOptions, RepoStat};
 use futures::TryStreamExt;
 
 /// The size that the simulated daemons report.
@@ -77,6 +78,23 @@ fn every_peer_knows_the_size_until_the_cid_has_left_the_trash() {
 
         assert_eq!(cluster.sizes(1), [None; 3]);
     }
+}
+
+/// Such a pin counts as complete, although it can have stopped at the quota.
+#[test]
+fn a_quota_stops_a_pin_from_before_the_records_that_no_peer_has() {
+    let cluster = Cluster::of(2, &setup(2, 2));
+    let rights = serde_json::from_str(r#"{"role": "pin", "tenant": true, "quota_bytes": 0}"#).expect("rights");
+    let account = Account::add("ann", rights, "hash", "id").into_iter().map(|(key, value)| Edit::Record(key, value));
+    cluster.edit_records(account.collect());
+    cluster.run(60);
+
+    let pin = Pin { allocations: vec![cluster.id(0), cluster.id(1)], ..Pin::new(cid(1), copies(2)) };
+    cluster.edit_records(vec![Edit::Request(Owner::user("ann"), pin)]);
+    cluster.run(600);
+
+    let statuses = cluster.status(0, 1).peer_map.into_values();
+    assert_eq!(Vec::from_iter(statuses.map(|at| at.error.contains("quota"))), [true; 2]);
 }
 
 #[test]
