@@ -98,7 +98,7 @@ pub(crate) fn ci() -> Result<()> {
     let packages = packages.display().to_string();
     let mut variables = vec![(clients::VARIABLE, folder.as_str()), (package::VARIABLE, &packages)];
     steps.run("recordings", || tally.run(&["--tests", "--", RECORDINGS], &variables))?;
-    // The steps above have used a real file system. Those below would spend a quarter of their time in it.
+    // The steps above have used a real file system. Those below need not wait for its syncs.
     variables.extend(folder_in_memory());
     let seeds = [&seeds[..], folder_in_memory().as_slice()].concat();
     // The tests with processes leave half of the CPU time unused. Work that no real clock limits gets that.
