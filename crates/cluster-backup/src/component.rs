@@ -184,19 +184,24 @@ impl BackupComponent {
         }
     }
 
-    /// Waits until no job is running. Orders that arrive meanwhile are refused, so they cannot starve the schedule.
-    pub(crate) async fn begin_in_turn(self: Arc<Self>, task: Task) -> Result<Started<BackupReport>, ClusterError> {
+    /// Waits until no job is running. `None`: the configuration is no longer that by which the task was decided.
+    pub(crate) async fn begin_in_turn(
+        self: Arc<Self>,
+        task: Task,
+        decided_by: &BackupConfig,
+    ) -> Result<Option<Started<BackupReport>>, ClusterError> {
         let turn = Arc::clone(&self.jobs).acquire_owned().await.ok();
-        self.begin(task, turn)
+        let config = self.config.get();
+        (*config == *decided_by).then(|| self.begin(task, config, turn)).transpose()
     }
 
     /// Without a `turn`, this is refused while another job runs.
     fn begin(
         self: Arc<Self>,
         task: Task,
+        config: Arc<BackupConfig>,
         turn: Option<OwnedSemaphorePermit>,
     ) -> Result<Started<BackupReport>, ClusterError> {
-        let config = self.config.get();
         if config.location.is_empty() {
             return Err(ClusterError::Invalid(NO_LOCATION.into()));
         }
@@ -442,7 +447,8 @@ impl Component for BackupComponent {
 #[async_trait]
 impl Backups for BackupComponent {
     fn run(self: Arc<Self>, order: BackupOrder, options: BackupOptions) -> Result<Started<BackupReport>, ClusterError> {
-        self.begin(Task::Ordered(order, options), None)
+        let config = self.config.get();
+        self.begin(Task::Ordered(order, options), config, None)
     }
 
     async fn health(&self) -> Result<BackupHealth, ClusterError> {

@@ -85,8 +85,9 @@ impl Schedule {
         let mut options = BackupOptions::default();
         options.only_lost = true;
         let order = RestoreOrder { is_dry_run: !config.repair, ..RestoreOrder::default() };
-        carry_out(this, Task::Ordered(BackupOrder::Restore(order.into()), options)).await?;
-        if !(config.repair && history.read().await?.has_restorable()) {
+        let search = Task::Ordered(BackupOrder::Restore(order.into()), options);
+        let has_run = carry_out(this, config, search).await?.is_some();
+        if has_run && !(config.repair && history.read().await?.has_restorable()) {
             self.searched = Some((now + SEARCHED_EVERY, lost, config.repair));
         }
         Ok(())
@@ -257,7 +258,8 @@ async fn run_round(
     history: &History<PeerMemory>,
     due: Due,
 ) -> Result<Step, ClusterError> {
-    let made = carry_out(this, Task::ScheduledBackup { is_early: due == Due::ByDamage }).await;
+    let backup = Task::ScheduledBackup { is_early: due == Due::ByDamage };
+    let Some(made) = carry_out(this, config, backup).await.transpose() else { return Ok(Step::Skipped) };
     if made.is_err() {
         this.pause(RETRIED_AFTER.min(config.interval.get()));
     } else {
@@ -278,17 +280,17 @@ async fn check_and_prune(
     checks: bool,
 ) -> Result<Step, ClusterError> {
     let begun = this.now();
-    let mut outcome = Ok(BackupTotals::default());
+    let mut outcome = Ok(None);
     if checks && config.check_interval.0 > 0 {
         let share = config.interval.get().div_duration_f64(config.check_interval.get());
-        outcome = carry_out(this, Task::ScheduledCheck { share }).await;
+        outcome = carry_out(this, config, Task::ScheduledCheck { share }).await;
     }
     let has_backups = history.read().await?.last_finished(&history.place).is_some() || history.inherited.is_some();
     if has_backups && !config.retention().is_empty() {
-        outcome = outcome.and(carry_out(this, Task::ScheduledPrune).await);
+        outcome = outcome.and(carry_out(this, config, Task::ScheduledPrune).await);
     }
-    // Also after a failure, which `health` reports. An interruption does not get here, so the next round repeats both.
-    if checks {
+    // Also after a failure, which `health` reports. After an interruption or a change of the settings, the next round repeats both.
+    if checks && *this.config.get() == *config {
         history.set_upkeep(begun).await?;
     }
     outcome.map(|_| Step::Done)
@@ -305,9 +307,13 @@ async fn end_orphaned_plans(this: &BackupComponent, history: &History<PeerMemory
     Ok(())
 }
 
-/// Returns when the job has finished.
-async fn carry_out(this: &Arc<BackupComponent>, task: Task) -> Result<BackupTotals, ClusterError> {
-    let (_, mut reports) = Arc::clone(this).begin_in_turn(task).await?;
+/// Returns when the job has finished. `None`: it did not begin, because the settings have changed during the round.
+async fn carry_out(
+    this: &Arc<BackupComponent>,
+    config: &BackupConfig,
+    task: Task,
+) -> Result<Option<BackupTotals>, ClusterError> {
+    let Some((_, mut reports)) = Arc::clone(this).begin_in_turn(task, config).await? else { return Ok(None) };
     let mut logged = 0;
     let mut done = None;
     while let Some(page) = reports.try_next().await? {
@@ -331,7 +337,7 @@ async fn carry_out(this: &Arc<BackupComponent>, task: Task) -> Result<BackupTota
             }
         }
     }
-    done.ok_or(ClusterError::NotReady("the job has ended without a result"))
+    done.map(Some).ok_or(ClusterError::NotReady("the job has ended without a result"))
 }
 
 #[cfg(test)]

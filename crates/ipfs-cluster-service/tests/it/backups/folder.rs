@@ -315,6 +315,24 @@ fn proc_the_schedule_prunes_while_backups_on_request_leave_it_none_to_make() {
 }
 
 #[test]
+fn proc_a_round_prunes_nothing_after_the_schedule_was_ended() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let variables = [in_folder(folder.path()), vec![("CLUSTER_BACKUP_RATEMAX", "100KB".into())]].concat();
+    let cluster = Cluster::start("crdt", 1, &variables);
+    cluster.ctl(0, "backup create");
+    cluster.add(1, 600_000, "--name=file");
+    let kinds = "backup.keep_daily 0 backup.keep_weekly 0 backup.keep_monthly 0 backup.keep_yearly 0";
+    cluster.ctl(0, &format!("config set backup.interval 1s backup.keep 1 {kinds}"));
+    until(&cluster.peers[0], &["backup", "ls"], |listed| listed.lines().count() == 2);
+
+    cluster.ctl(0, "config set backup.interval 0");
+
+    until(&cluster.peers[0], &["backup", "verify"], |listed| listed.matches("| complete").count() >= 2);
+    assert_eq!(cluster.ctl(0, "backup ls").lines().count(), 2);
+    assert!(!cluster.ctl(0, "jobs").contains("prune"));
+}
+
+#[test]
 fn proc_a_direct_pin_does_not_pass_for_the_recursive_one_of_a_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
