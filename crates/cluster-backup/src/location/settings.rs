@@ -28,9 +28,11 @@ const ROLES: [&[&str]; 3] = [
     &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 
-/// Those of the process.
+/// Those of the process. Without `HOME`, the files are in the folder that the system has for the user.
 pub(super) fn variables() -> Values {
-    std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
+    let home = std::env::home_dir().map(|home| ("HOME".into(), home.into_os_string()));
+    let all = std::env::vars_os().chain(home);
+    all.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
 }
 
 /// The TLS settings that trust only the certificates which the variables or the files of AWS name, if they do.
@@ -88,7 +90,7 @@ fn choose(all: &mut Values, configured: &str, variables: &[&str], of_profile: Op
 }
 
 fn read_profile(variables: &Values) -> Result<Values, OpenError> {
-    let name = variables.get("AWS_PROFILE").map_or("default", String::as_str);
+    let name = variables.get("AWS_PROFILE").or(variables.get("AWS_DEFAULT_PROFILE")).map_or("default", String::as_str);
     let config = read_file(variables, "AWS_CONFIG_FILE", "config")?;
     let credentials = read_file(variables, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?;
     let sections = [(&config, name), (&config, &format!("profile {name}")), (&credentials, name)];
@@ -148,6 +150,8 @@ mod tests {
             CHECKED,
         ];
         assert_eq!(collect(&BackupConfig::default(), settings(&files)), Ok(settings(&of_files)));
+        let by_older_name = collect(&BackupConfig::default(), settings(&[files[0], ("AWS_DEFAULT_PROFILE", "x")]));
+        assert_eq!(by_older_name.map(|values| values[ENDPOINT].clone()), Ok("http://e".into()));
         let mixed = [(KEY_ID, "f"), (SECRET, "g"), ("AWS_REGION", "h"), (ENDPOINT, "http://j"), files[1], CHECKED];
         assert_eq!(collect(&configured, settings(&[&files[..], &variables].concat())), Ok(settings(&mixed)));
     }
