@@ -114,6 +114,8 @@ pub(crate) struct Checked {
     pub(crate) packs: BTreeSet<String>,
     /// The last pack that was read in this round. Empty: the next round begins.
     pub(crate) after: String,
+    /// The last pack when this round began. Later ones wait for the next, or a growing location would never let it end.
+    pub(crate) until: String,
     /// When the last round ended.
     pub(crate) completed_at: Option<Timestamp>,
     /// It is above those of all checks that had ended when this one began, at any place.

@@ -51,8 +51,12 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let known_damaged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
     let retired = retired::list(&job.bucket).await?;
     let packs = list_packs(job).await?;
-    let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &before.after, share));
-    let is_last = due.last() == packs.keys().next_back();
+    let is_in_round = share.is_some() && !before.after.is_empty() && !before.until.is_empty();
+    let until = if is_in_round { before.until.clone() } else { packs.keys().next_back().cloned().unwrap_or_default() };
+    let (due, is_last) = match share {
+        Some(share) => next_part(&packs, (&before.after, &until), share),
+        None => (packs.keys().cloned().collect(), true),
+    };
     let is_due = |name: &String| {
         share.is_none()
             || due.contains(name)
@@ -93,8 +97,9 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let is_unjudged = |name: &&String| lacks_any && !read.contains_key(*name);
     checked.packs = damaged.iter().chain(before.packs.iter().filter(is_unjudged)).take(SUSPECTS_MAX).cloned().collect();
     checked.number = remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1;
-    if vanished.is_empty() || due.last().is_some_and(|name| read.contains_key(name)) {
+    if vanished.is_empty() || due.last().is_none_or(|name| read.contains_key(name)) {
         checked.after = due.last().filter(|_| !is_last).cloned().unwrap_or_default();
+        checked.until = until;
     }
     if vanished.is_empty() {
         checked.completed_at = if is_last { Some(job.started_at) } else { before.completed_at };
@@ -138,18 +143,19 @@ fn damaged_in(verdicts: &Verdicts) -> impl Iterator<Item = String> {
     verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::Damaged).map(|(name, _)| name.clone())
 }
 
-fn next_part(packs: &BTreeMap<String, Listed>, after: &str, share: f64) -> BTreeSet<String> {
+/// Also returns whether it ends the round. It is empty if a prune has removed the rest of that.
+fn next_part(packs: &BTreeMap<String, Listed>, (after, until): (&str, &str), share: f64) -> (BTreeSet<String>, bool) {
     let mut left = packs.values().map(|pack| pack.size).sum::<u64>() as f64 * share;
+    let mut rest = packs.iter().filter(|(name, _)| after < name.as_str() && name.as_str() <= until);
     let mut part = BTreeSet::new();
-    for (name, pack) in packs.iter().filter(|(name, _)| name.as_str() > after) {
+    for (name, pack) in rest.by_ref() {
         part.insert(name.clone());
         left -= pack.size as f64;
         if left <= 0.0 {
             break;
         }
     }
-    // A prune can have removed the rest of the last round.
-    if part.is_empty() { packs.keys().next_back().cloned().into_iter().collect() } else { part }
+    (part, rest.next().is_none())
 }
 
 async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Result<Verdicts> {

@@ -176,6 +176,25 @@ async fn a_full_location_can_be_pruned() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn checks_of_parts_return_to_the_first_pack_while_the_location_grows() {
+    let world = World::with(&[1, 2, 3]);
+    world.create(1).await.unwrap();
+    let names = world.names(pack::FOLDER).await;
+    let check = async || verify::run(&world.job(0).0, &world.history(), Some(0.0)).await.unwrap();
+    check().await;
+    world.change(&names[0], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
+
+    for file in (10..).take(names.len()) {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        world.set(&[1, 2, 3, file]);
+        world.create(1).await.unwrap();
+        check().await;
+    }
+
+    assert!(names.len() > 1 && world.problems().await.len() == 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn checks_of_parts_find_any_damage_within_one_round_and_a_backup_heals_it() {
     let whole = World::with(&Vec::from_iter(1..=9)).encrypted();
     whole.create(1).await.unwrap();
