@@ -10,6 +10,7 @@ use cluster_component::rpc::{IPFSConnector, Rpc, RpcError, RpcErrorKind, Target}
 use cluster_types::PeerId;
 use futures::future::{Either, join_all, select};
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -20,7 +21,7 @@ const BLOCKS_AHEAD: usize = 16;
 /// A block counts once for each time that it has this size, so that about 4 MiB wait.
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// How long the streams wait for volunteers in all, and once more at their end. Anybody can be one, on any line.
+/// How long an add waits for volunteers in all. Anybody can be one, on any line.
 const VOLUNTEERS_AWAITED: Duration = Duration::from_secs(5);
 
 /// The peers that have stored all blocks. There is at least one.
@@ -30,9 +31,29 @@ pub(super) type Outcome = Result<Vec<PeerId>, ClusterError>;
 pub(super) struct Destinations {
     /// Each with whether its peer counts.
     open: Vec<(bool, mpsc::Sender<Result<Block, RpcError>>)>,
+    grace: Grace,
+}
+
+/// What is left of [`VOLUNTEERS_AWAITED`]. All streams of an add have a clone.
+#[derive(Clone)]
+pub(super) struct Grace {
     clock: Arc<dyn Clock>,
-    /// What is left of [`VOLUNTEERS_AWAITED`].
-    patience: Duration,
+    left: Arc<Mutex<Duration>>,
+}
+
+impl Grace {
+    pub(super) fn new(clock: &Arc<dyn Clock>) -> Self {
+        Self { clock: Arc::clone(clock), left: Arc::new(Mutex::new(VOLUNTEERS_AWAITED)) }
+    }
+
+    /// `None` if the rest of it was too short.
+    async fn spend_on<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let begun = self.clock.now().mono;
+        let left = *self.left.lock();
+        let done = in_time(&*self.clock, left, work).await;
+        *self.left.lock() = left.saturating_sub(self.clock.now().mono.saturating_sub(begun));
+        done
+    }
 }
 
 impl Destinations {
@@ -40,7 +61,7 @@ impl Destinations {
     /// its result is the outcome of all streams.
     pub(super) fn open(
         rpc: &Rpc,
-        clock: &Arc<dyn Clock>,
+        grace: Grace,
         peers: &[PeerId],
         volunteers: &[PeerId],
     ) -> (Self, impl Future<Output = Outcome> + use<>) {
@@ -63,12 +84,11 @@ impl Destinations {
             open.push((peers.contains(&peer), sender));
         }
         let to_volunteers = join_all(uploads.split_off(peers.len()));
-        let destinations = Self { open, clock: Arc::clone(clock), patience: VOLUNTEERS_AWAITED };
-        let clock = Arc::clone(clock);
+        let destinations = Self { open, grace: grace.clone() };
         let ended = async move {
             match select(join_all(uploads), to_volunteers).await {
                 Either::Left((counted, to_volunteers)) => {
-                    in_time(&*clock, VOLUNTEERS_AWAITED, to_volunteers).await;
+                    grace.spend_on(to_volunteers).await;
                     outcome(counted)
                 }
                 Either::Right((_, counted)) => outcome(counted.await),
@@ -89,10 +109,7 @@ impl Destinations {
             let places = if *counts || sender.capacity() >= free {
                 Some(sender.reserve_many(free).await)
             } else {
-                let begun = self.clock.now().mono;
-                let places = in_time(&*self.clock, self.patience, sender.reserve_many(free)).await;
-                self.patience = self.patience.saturating_sub(self.clock.now().mono.saturating_sub(begun));
-                places
+                self.grace.spend_on(sender.reserve_many(free)).await
             };
             if let Some(place) = places.and_then(|places| places.ok()?.next()) {
                 place.send(Ok(block.clone()));
@@ -116,8 +133,8 @@ impl Destinations {
     pub(super) async fn fail(&self, error: &ClusterError) {
         let failed = RpcError::new(RpcErrorKind::Failed, error.to_string());
         for (counts, sender) in &self.open {
-            let limit = (!counts).then_some(Duration::ZERO);
-            let _ended = in_time(&*self.clock, limit, sender.send(Err(failed.clone()))).await;
+            let ending = sender.send(Err(failed.clone()));
+            let _ended = if *counts { Some(ending.await) } else { self.grace.spend_on(ending).await };
         }
     }
 }

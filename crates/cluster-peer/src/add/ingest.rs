@@ -2,7 +2,7 @@
 //! have one peer protect the blocks. The tracker would pin them only when their turn comes, and until then a garbage
 //! collection could remove them.
 
-use super::destinations::Destinations;
+use super::destinations::{Destinations, Grace};
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::{BlockLease, Blocks, Ingest, IpfsConnector};
@@ -41,6 +41,7 @@ pub(super) struct BlockIngest {
     clock: Arc<dyn Clock>,
     allocations: Vec<PeerId>,
     volunteers: Vec<PeerId>,
+    grace: Grace,
     /// The peers that have stored all blocks. It is empty until these were sent.
     stored: Vec<PeerId>,
     /// Whether only peers that cannot check a copy have taken the pin.
@@ -64,6 +65,7 @@ impl BlockIngest {
         Ok(Self {
             rpc: rpc.clone(),
             for_user: for_user.clone(),
+            grace: Grace::new(&clock),
             clock,
             allocations,
             volunteers,
@@ -92,7 +94,7 @@ impl BlockIngest {
     where
         F: Future<Output = (Destinations, Result<T, ClusterError>)>,
     {
-        let (destinations, uploads) = Destinations::open(&self.rpc, &self.clock, peers, &self.volunteers);
+        let (destinations, uploads) = Destinations::open(&self.rpc, self.grace.clone(), peers, &self.volunteers);
         let producer = async move {
             let (destinations, produced) = produce(destinations).await;
             let have_ended = destinations.have_ended();

@@ -4,7 +4,7 @@
 //! in that time garbage collection would remove an unpinned one. So is the cluster DAG, which links to all shards. At the
 //! end the root is pinned, and its requests take the place of the hold.
 
-use super::destinations::{Destinations, Outcome};
+use super::destinations::{Destinations, Grace, Outcome};
 use super::ingest::{Origin, allocate, protect, volunteers};
 use cluster_component::allowance::Allowance;
 use cluster_component::component::ChooseOwners;
@@ -12,7 +12,7 @@ use cluster_component::component::{PartsHold, ShardedOrder};
 use cluster_component::errors::ClusterError;
 use cluster_component::patience;
 use cluster_component::ports::{Block, Clock};
-use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_core::pinset::sharded;
 use cluster_types::{AddParams, Added, Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose};
@@ -40,6 +40,7 @@ pub(super) struct Shards {
     /// Runs the streams, and the withdrawal after the add has ended.
     tasks: TaskScope,
     clock: Arc<dyn Clock>,
+    grace: Grace,
     owner: Owner,
     options: PinOptions,
     limit: u64,
@@ -103,6 +104,8 @@ impl Shards {
         owner: Owner,
         params: &AddParams,
     ) -> Result<Self, ClusterError> {
+        // This peer reads the cluster DAG at the end, which can be hours away.
+        rpc.call::<IPFSConnector::RepoStat>(Target::Local, ()).await?;
         let hold = match params.no_pin {
             true => None,
             false => Some(rpc.call::<ClusterRpc::HoldParts>(Target::Local, ()).await?),
@@ -112,6 +115,7 @@ impl Shards {
         Ok(Self {
             rpc,
             tasks,
+            grace: Grace::new(&clock),
             clock,
             owner,
             options,
@@ -134,7 +138,7 @@ impl Shards {
             None => allocate(&self.rpc, pin.clone()).await?,
         };
         let volunteers = volunteers(&self.rpc, pin).await?;
-        let (blocks, stored) = Destinations::open(&self.rpc, &self.clock, &allocations, &volunteers);
+        let (blocks, stored) = Destinations::open(&self.rpc, self.grace.clone(), &allocations, &volunteers);
         let (mut outcome, received) = oneshot::channel();
         let task = async move {
             let ended = match select(pin!(stored), outcome.cancellation()).await {

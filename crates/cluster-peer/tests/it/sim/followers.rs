@@ -181,12 +181,13 @@ fn a_follower_gets_an_upload_which_fails_unless_a_member_stores_it() {
 
 #[test]
 fn a_follower_that_takes_no_blocks_delays_an_upload_only_for_seconds() {
-    for chunker in ["size-1000000", "size-100"] {
+    for (chunker, shard_size) in [("size-1000000", 0), ("size-100", 0), ("size-500", 700)] {
         let cluster = with_members(1);
         cluster.peers[0].daemon.hold_blocks(true);
         let kind = PartKind::File(stream::iter([Ok(xorshift(1, 5_000).into())]).boxed());
         let parts = stream::iter([Ok(Part { path: "file".into(), kind, mode: None, mtime: None })]).boxed();
-        let params = AddParams { chunker: chunker.into(), ..AddParams::default() };
+        let pin = PinOptions { shard_size, ..PinOptions::default() };
+        let params = AddParams { chunker: chunker.into(), shard: shard_size > 0, pin, ..AddParams::default() };
         let adder = cluster.peers[1].adder();
 
         let add = async move { adder.add(Box::new(()), params, parts).try_collect::<Vec<_>>().await };
