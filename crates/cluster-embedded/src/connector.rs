@@ -620,15 +620,14 @@ impl IpfsConnector for Embedded {
     }
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
-        if self.node.store.is_stuck() {
+        // The looks below can wait for it too.
+        if let Some(disk) = self.node.store.slow_disk() {
             return Ok(vec![format!(
-                "{NOT_KNOWN} which copies are whole: a call to the disk of its folder hangs (check the disk)"
+                "{NOT_KNOWN} which copies are whole: a call to the disk {disk} hangs (check the disk)"
             )]);
         }
         let looked = self.node.look_for_losses().await;
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
-        let slow = |disk| format!("the disk {disk} is very slow or hangs, and writes wait for it (check the disk)");
-        warnings.extend(self.node.store.slow_disk().map(slow));
         warnings.extend(looked.err().map(|error| format!("{NOT_KNOWN} whether all blocks are there: {error}")));
         if self.node.blocking(|node| node.store.has_untraced_damage()).await? {
             warnings.push(format!(
