@@ -62,6 +62,20 @@ impl Membership {
         serde_json::from_str(&answer).map_err(|error| Refused(format!("invalid answer: {error}")))?
     }
 
+    /// Checks that an existing peer has the consensus of the cluster.
+    ///
+    /// # Errors
+    /// When it has the other one.
+    pub fn check_consensus(&self, configuration: &Configuration) -> Result<(), NotAdmitted> {
+        if self.uses_raft == configuration.raft.is_some() {
+            return Ok(());
+        }
+        let consensus = if self.uses_raft { "raft" } else { "crdt" };
+        Err(Refused(format!(
+            "the cluster uses {consensus}, and this peer does not (use a new invitation, and another folder with --config FOLDER)"
+        )))
+    }
+
     /// Closes the ports of the peer if the cluster has users, or the member has some of its own. It is trusted now, also if it reaches no member at its start.
     ///
     /// # Errors
@@ -76,7 +90,7 @@ impl Membership {
     /// # Errors
     /// When its file cannot be changed.
     pub fn share_trust(&self, folder: &Folder, configuration: &Configuration) -> Result<(), NotAdmitted> {
-        if self.uses_raft || configuration.raft.is_some() {
+        if self.uses_raft {
             return Ok(());
         }
         let own = configuration.crdt.trusted_peers.iter().filter(|_| configuration.cluster.secret == self.secret);

@@ -103,8 +103,8 @@ impl MainCluster {
         let Some(member) = removed.iter().find(is_member) else { return Ok(()) };
         Err(ClusterError::Invalid(format!(
             "this peer has removed {}, which is a member there. If that must stay removed, run `ipfs-cluster-ctl peers rm` there \
-             first. Otherwise run `state export` and `state cleanup` here, delete the line `# removed {member}` in `peerstore`, \
-             add the exported pins there with `pin add --extend -f`, and only then repeat this command",
+             first. Otherwise run `state export -f pins.json` and `state cleanup` here, delete the line `# removed {member}` in \
+             `peerstore`, run `state import pins.json`, and then repeat this command",
             self.roster.title(member)
         )))
     }

@@ -52,8 +52,7 @@ pub(super) fn claim(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(JOINING)?;
     match runtime.block_on(Membership::claim(member, code, me, removed)) {
         Err(NotAdmitted::Unanswered(_)) if peer_id_of(member).is_some_and(|peer| known.contains(&peer)) => Ok(None),
-        Err(error) => Err(Failure::of(format!("joining {member}"), error)),
-        Ok(membership) => membership.close_ports(folder).doing(JOINING).map(|()| Some(membership)),
+        claimed => claimed.map(Some).map_err(|error| Failure::of(format!("joining {member}"), error)),
     }
 }
 
@@ -75,9 +74,28 @@ pub(super) fn refuse_own_policy(folder: &Folder, configuration: &Configuration) 
     if configuration.raft.is_some() || !has_policy()? {
         return Ok(());
     }
-    let text = "this peer has users, settings or invitations of its own, which would count in the whole cluster (run `state export` \
-                and `state cleanup`, add its pins there with `pin add -f`, and then join; or pass --force before the command to merge all)";
+    let text = "this peer has users, settings or invitations of its own, which would count in the whole cluster (to bring only its \
+                pins, run `state export -f pins.json`, `state cleanup` and `state import pins.json`, delete any embedded/denylist.json, \
+                and then join; or pass --force before the command to merge all)";
     Err(Failure::new(JOINING, text))
+}
+
+/// Call this before a peer joins through a member that it does not know.
+pub(super) fn refuse_own_raft(
+    folder: &Folder,
+    configuration: &Configuration,
+    member: &Multiaddr,
+) -> Result<(), Failure> {
+    if configuration.raft.is_none() {
+        return Ok(());
+    }
+    let me = daemon::load_identity(folder)?.id();
+    let home = Offline::open(configuration, folder).and_then(|state| state.raft_home(&me)).doing(JOINING)?;
+    if home.is_some_and(|members| !peer_id_of(member).is_some_and(|peer| members.contains(&peer))) {
+        let text = "this raft peer has pins or members of its own (run `state cleanup` first, which keeps a backup)";
+        return Err(Failure::new(JOINING, text));
+    }
+    Ok(())
 }
 
 fn ask() -> Result<Secret, Failure> {
@@ -103,13 +121,8 @@ pub(super) fn as_existing_peer(
         return Ok(());
     }
     let contact = check(address, environment, Some(&saved))?;
-    if in_effect.raft.is_some() && !is_known {
-        let home = Offline::open(&in_effect, folder).and_then(|state| state.raft_home(&me)).doing(JOINING)?;
-        if home.is_some_and(|members| !peer_id_of(&contact.member).is_some_and(|peer| members.contains(&peer))) {
-            let text =
-                "this raft peer has pins or members of its own (run `state cleanup` first, which keeps a backup)";
-            return Err(Failure::new(JOINING, text));
-        }
+    if !is_known {
+        refuse_own_raft(folder, &in_effect, &contact.member)?;
     }
     if contact.secret == saved {
         return remember(folder, &in_effect, contact.member);

@@ -76,11 +76,16 @@ fn use_invitation(
     if folder.service_json().exists() {
         let configuration = daemon::load(folder)?;
         let known = folder.peers_in(&configuration.cluster.peerstore_file);
-        if !force && !peer_id_of(member).is_some_and(|peer| known.contains(&peer)) {
-            join::refuse_own_policy(folder, &configuration)?;
+        if !peer_id_of(member).is_some_and(|peer| known.contains(&peer)) {
+            join::refuse_own_raft(folder, &configuration, member)?;
+            if !force {
+                join::refuse_own_policy(folder, &configuration)?;
+            }
         }
         let removed = join::removed_peers(folder, &configuration)?;
         if let Some(membership) = join::claim(folder, member, code, &Vec::from_iter(known), &removed)? {
+            membership.check_consensus(&configuration).doing(daemon::JOINING)?;
+            membership.close_ports(folder).doing(daemon::JOINING)?;
             membership.share_trust(folder, &configuration).doing(daemon::JOINING)?;
             environment.set(secret::VARIABLE, membership.secret.to_text());
         }
@@ -91,9 +96,10 @@ fn use_invitation(
     configuration.validate().doing("generating default configuration")?;
     init::ensure_identity(folder)?;
     let removed = folder.removed_in(&configuration.cluster.peerstore_file);
-    join::claim(folder, member, code, &[], &removed)?
-        .into_iter()
-        .for_each(|membership| membership.apply(&mut configuration));
+    if let Some(membership) = join::claim(folder, member, code, &[], &removed)? {
+        membership.close_ports(folder).doing(daemon::JOINING)?;
+        membership.apply(&mut configuration);
+    }
     join::remember(folder, &configuration, member.clone())?;
     init::write_with(folder, &configuration, &files)
 }
