@@ -346,7 +346,7 @@ pub(crate) struct Wait {
     #[arg(short, long)]
     pub(crate) wait: bool,
 
-    /// Number of peers to wait for; 0: all. Defaults to the minimum replication factor, or to all peers for `rm`
+    /// Number of peers to wait for, at most those that are present; 0: all. Defaults to the minimum replication factor, or to all peers for `rm`
     #[arg(long, visible_alias = "wl", value_name = "PEERS", allow_negative_numbers = true)]
     pub(crate) wait_limit: Option<i64>,
 

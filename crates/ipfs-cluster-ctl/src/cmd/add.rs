@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::options::{self, BadAllocations};
-use super::wait::{Goal, wait};
+use super::wait::{Goal, Limit, wait};
 use crate::cli::{Add, Encoding};
 use crate::failure::Failure;
 use crate::format::{Progress, Show};
@@ -106,7 +106,8 @@ async fn wait_for(client: &Client, context: &Context, args: &Add, last: &Added) 
     let pin = client.allocation(&cid).await;
     let limit = pin.map_or(args.options.replication_min, |pin| pin.options.replication_factor_min);
     let kind = if args.shard { PinType::Meta } else { PinType::Data };
-    let pinned = async || wait(context, cid, kind, Goal::Pinned, i64::from(limit), args.wait_timeout).await.map(drop);
+    let pinned =
+        async || wait(context, cid, kind, Goal::Pinned, Limit::Minimum(limit), args.wait_timeout).await.map(drop);
     // The first attempt can have begun before the upload.
     for _ in 0..2 {
         match pinned().await {

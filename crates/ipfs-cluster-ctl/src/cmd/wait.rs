@@ -5,8 +5,8 @@ use super::options::POLL;
 use crate::cli::Wait;
 use crate::failure::Failure;
 use crate::format::{Progress, Show, human};
-use cluster_client::{ClientError, WaitError, WaitFor};
-use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus};
+use cluster_client::{Client, ClientError, WaitError, WaitFor};
+use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus, copies};
 use futures::TryStreamExt;
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,42 @@ impl Goal {
     }
 }
 
+/// The number of peers that must reach the goal. 0 or less: all peers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Limit {
+    /// As in the reference, all peers are enough if they are fewer.
+    Asked(i64),
+    /// That of the pin.
+    Minimum(i32),
+}
+
+impl Limit {
+    fn peers(self) -> i64 {
+        match self {
+            Self::Asked(peers) => peers,
+            Self::Minimum(copies) => copies.into(),
+        }
+    }
+
+    /// Takes the status with which a wait has ended.
+    async fn check(self, client: &Client, info: &GlobalPinInfo) -> Result<(), WaitError> {
+        let (Self::Minimum(minimum @ 2..), Some(cid)) = (self, info.cid) else { return Ok(()) };
+        let pinned = info.peer_map.values().filter(|at| at.status == TrackerStatus::PINNED).count();
+        let is_for_all = info.allocations.iter().flatten().next().is_none();
+        if !is_for_all && pinned >= copies::needed(minimum) {
+            return Ok(());
+        }
+        // Only an explanation leaves out the copies that followers have taken by themselves.
+        let counted = match client.explain(&cid).await {
+            Ok(explanation) => explanation.holders,
+            // The reference explains nothing.
+            Err(ClientError::Api { code: 404, .. }) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        if counted < u64::from(minimum.unsigned_abs()) { Err(WaitError::Failed(TrackerStatus::PINNED)) } else { Ok(()) }
+    }
+}
+
 /// How long to wait for progress at the peers before the status is shown.
 const SETTLE: Duration = Duration::from_secs(1);
 
@@ -56,10 +92,11 @@ pub(super) async fn finish(context: &Context, pin: &Pin, args: &Wait, goal: Goal
     Ok(())
 }
 
-/// The number of peers that must reach the goal. 0 or less: all peers.
-fn limit(asked: Option<i64>, goal: Goal, pin: &Pin) -> i64 {
-    let usual = if goal == Goal::Pinned { pin.options.replication_factor_min } else { 0 };
-    asked.unwrap_or(i64::from(usual))
+fn limit(asked: Option<i64>, goal: Goal, pin: &Pin) -> Limit {
+    match (asked, goal) {
+        (None, Goal::Pinned) => Limit::Minimum(pin.options.replication_factor_min),
+        _ => Limit::Asked(asked.unwrap_or(0)),
+    }
 }
 
 /// Waits until the pin has the wanted status, or until the timeout. Sharded content is pinned when its shards are.
@@ -68,13 +105,14 @@ pub(super) async fn wait(
     cid: Cid,
     kind: PinType,
     goal: Goal,
-    limit: i64,
+    limit: Limit,
     timeout: GoDuration,
 ) -> Result<GlobalPinInfo, Failure> {
     let (client, progress, target) = (&context.client, Progress::of_a_wait(), goal.status());
     let watch = async |cid| {
-        let wait = WaitFor { cid, target, limit, interval: POLL };
-        client.watch_until(&wait, |info| progress.say(so_far(info, target))).await
+        let wait = WaitFor { cid, target, limit: limit.peers(), interval: POLL };
+        let info = client.watch_until(&wait, |info| progress.say(so_far(info, target))).await?;
+        limit.check(client, &info).await.map(|()| info)
     };
     let reached = async {
         if (kind, goal) != (PinType::Meta, Goal::Pinned) {
@@ -168,8 +206,8 @@ mod tests {
         let cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("cid");
         let pin = Pin::new(cid, PinOptions { replication_factor_min: 2, ..PinOptions::default() });
 
-        assert_eq!([None, Some(0), Some(1)].map(|asked| limit(asked, Goal::Pinned, &pin)), [2, 0, 1]);
-        assert_eq!(limit(None, Goal::Unpinned, &pin), 0);
+        assert_eq!([None, Some(0), Some(1)].map(|asked| limit(asked, Goal::Pinned, &pin).peers()), [2, 0, 1]);
+        assert_eq!(limit(None, Goal::Unpinned, &pin), Limit::Asked(0));
     }
 
     #[test]
