@@ -95,7 +95,7 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
         Some(_) if found < needed && holders >= needed => format!(
             "Pinned on {holders} of {wanted} peers. Some share an IPFS daemon, so the copies are below the minimum of {needed}."
         ),
-        Some(pin) if holders >= wanted && (everywhere || pin.allocations.len() >= needed) => {
+        Some(pin) if holders >= wanted && found >= needed && (everywhere || pin.allocations.len() >= needed) => {
             format!("Fully replicated: pinned on {holders} of {wanted} peers.")
         }
         Some(_) if holders >= needed => {

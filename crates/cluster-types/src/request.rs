@@ -289,6 +289,13 @@ impl Requests {
         Some(pin)
     }
 
+    /// The highest minimum of copies. The [pin](Self::pin) does not show it if another request is for every peer.
+    #[must_use]
+    pub fn copies_needed(&self) -> usize {
+        let minimums = self.by_owner.values().map(|request| request.options.replication_factor_min);
+        crate::copies::needed(minimums.max().unwrap_or(0))
+    }
+
     fn add_origins(&self, pin: &mut Pin) {
         let mut known: BTreeSet<_> = pin.options.origins.iter().flatten().cloned().collect();
         for origin in self.by_owner.values().flat_map(|request| request.options.origins.iter().flatten()) {

@@ -101,7 +101,13 @@ impl Facts {
         self.stores(&self.holders(placement))
     }
 
-    /// Whether that is fewer than they need.
+    /// The same for the pins that every member should hold.
+    #[must_use]
+    pub fn copies_for_all(&self) -> usize {
+        self.copies(&Placement { minimum: -1, peers: Vec::new() })
+    }
+
+    /// Whether the pins of a placement can have fewer copies than they need.
     #[must_use]
     pub fn is_short(&self, placement: &Placement) -> bool {
         self.copies(placement) < needed(placement)

@@ -18,6 +18,8 @@
 //! "p" + CID                → nothing: its size is not complete
 //! "Q" + owner              → pins │ bytes │ pins whose size is not complete
 //! "R"                      → nothing: the rows "q" cover the whole pinset
+//! "f" + copies + CID       → nothing: it is for every peer, and one of its requests asks for so many copies
+//! "F"                      → nothing: the rows "f" cover the whole pinset
 //!
 //! entry:  type │ ID, 12 bytes │ CID, peer ID, name and detail, each after its length in one byte
 //!         │ if the type has the bit 0x80: user, owner and removed request, each after its length as a varint
@@ -46,6 +48,8 @@ pub const COUNTED: &[u8] = b"R";
 pub const CHARGES: &[u8] = b"q";
 /// The prefix of those whose size is not complete.
 pub const UNSIZED: &[u8] = b"p";
+pub(crate) const MINIMUMS: &[u8] = b"f";
+pub(crate) const MINIMUMS_FILLED: &[u8] = b"F";
 pub(super) const USAGE: &[u8] = b"Q";
 pub(super) const TRASH: &[u8] = b"T";
 pub(super) const TRASH_GAP: &[u8] = b"G";

@@ -4,6 +4,7 @@
 //! pins. The row `Head` records the digest of the pinset that the derived rows belong to. If the pinset has another one
 //! at a start, it was changed without the hook (by an import, or by an earlier version), and [`open`] starts over.
 
+use super::minimums;
 use super::totals::Changed;
 use crate::feed::{Entry, changes, keys, outbox};
 use crate::search::{Build, index};
@@ -72,6 +73,7 @@ impl Hook {
             if head.has_indexes {
                 index::update_users(&old, &new, batch);
             }
+            minimums::update(&old, &new, batch);
             self.events.extend(changes::with_requests(of_pin, &old, &new));
         }
         self.events[first..].iter_mut().for_each(|event| by.clone_into(&mut event.by));
@@ -134,6 +136,7 @@ pub fn open(
         outbox::put(&mut head.next_row, &[Entry::new(EventKind::PinsetReplaced, &[feed_end])], &mut batch);
     }
     Build::START.put(&mut batch);
+    batch.delete(Table::Feed, keys::MINIMUMS_FILLED);
     head.put(&mut batch);
     Ok(batch)
 }

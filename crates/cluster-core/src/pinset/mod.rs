@@ -13,6 +13,7 @@ pub mod follow;
 pub mod following;
 pub mod labels;
 pub mod leaving;
+pub mod minimums;
 pub mod overlaps;
 pub mod replaced;
 pub mod requests;

@@ -8,6 +8,7 @@ use crate::usage::known;
 use cluster_component::component::{Copies, Pins};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
+use cluster_core::pinset::minimums;
 use cluster_core::pinset::sharded::{is_below_root, lacks_list};
 use cluster_types::copies::{CopyState, Counting, PeerCopy, needed};
 use cluster_types::explain::explain;
@@ -15,7 +16,12 @@ use cluster_types::{Cid, Explanation, GlobalPinInfo, PeerId, Pin, PinInfoShort, 
 
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
-        let (mut status, pin) = (self.status(&cid).await?, self.state.get(&cid)?);
+        let mut status = self.status(&cid).await?;
+        let requests = self.stored_requests(cid).await?;
+        let mut pin = requests.pin();
+        if let Some((pin, needed)) = pin.as_mut().zip(minimums::raised(&requests)) {
+            pin.options.replication_factor_min = i32::try_from(needed).unwrap_or(i32::MAX);
+        }
         self.remove_volunteers(&mut status);
         self.add_kept_copies(cid, &mut status).await?;
         let mut explanation = explain(cid, pin.as_ref(), &status);

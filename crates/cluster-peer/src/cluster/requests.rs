@@ -5,6 +5,7 @@ use super::MainCluster;
 use super::follow::{IfLast, Restoring, Source};
 use super::pin::invalid;
 use crate::pinlog::Change;
+use crate::placement::Planner;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::Caller;
 use cluster_component::tasks::blocking;
@@ -243,7 +244,12 @@ impl MainCluster {
         before: &Requests,
         after: &Requests,
     ) -> Result<Vec<PeerId>, ClusterError> {
-        let Some(mut combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
+        let Some(mut combined) = after.pin().filter(|pin| !pin.is_everywhere()) else {
+            if request.allocations.is_empty() && !request.is_everywhere() {
+                Planner::check_minimum(&self.roster.facts_of_present().await?, request)?;
+            }
+            return Ok(Vec::new());
+        };
         let (given, (min, max)) = (&request.allocations, copies(&combined));
         if after.by_owner.len() == 1 && (min..=max).contains(&given.len()) {
             return Ok(with_holders(given, before, max));

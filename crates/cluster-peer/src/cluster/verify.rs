@@ -84,7 +84,8 @@ impl MainCluster {
         let this = Arc::clone(self);
         let unplaced = self.planner.placed(Arc::new(|at| is_unplaced(at.minimum, &at.peers))).err_into();
         let unplaced = unplaced.map_ok(move |pins| pins.iter().filter_map(|pin| this.unplaced_report(pin)).collect());
-        let reports = stream::iter([Ok(self.audit_reports().await), Ok(self.pinset_reports().await?)]).chain(unplaced);
+        let found = [self.audit_reports().await, self.pinset_reports().await?, self.minimum_reports().await?];
+        let reports = stream::iter(found.map(Ok)).chain(unplaced);
         Ok((peers.into_iter().map(|peer| (peer, Vec::new())).collect(), reports.boxed()))
     }
 
@@ -144,6 +145,17 @@ impl MainCluster {
     fn part_reports(&self, whole: &Whole, parts: &[Cid], fault: &str) -> Vec<CopyCheck> {
         let error = format!("this part of {} {fault}", whole.root);
         parts.iter().map(|part| self.own_report(Some(*part), CheckResult::Missing, error.clone())).collect()
+    }
+
+    /// About the pins for every peer that need more copies than there are peers.
+    async fn minimum_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
+        let copies = self.roster.facts_of_present().await?.copies_for_all();
+        let report = |(pin, needed): (Pin, usize)| {
+            let error =
+                format!("only {copies} of its {needed} copies have a peer: add a peer, or ask for fewer copies");
+            self.own_report(Some(pin.cid), CheckResult::Missing, error)
+        };
+        Ok(self.planner.needing_more(copies)?.into_iter().map(report).collect())
     }
 
     fn unplaced_report(&self, pin: &Pin) -> Option<CopyCheck> {

@@ -6,7 +6,8 @@ use crate::census::{Question, all_of};
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, ConnectorError, StateError};
-use cluster_types::copies::{CopyState, Counting, PeerCopy};
+use cluster_component::tasks::blocking;
+use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
 use cluster_types::drain::count_waiting;
 use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::stream::BoxStream;
@@ -19,6 +20,9 @@ const UNCONFIRMED_MAX: usize = 1_000;
 
 /// How many of these groups are checked in one step, so that progress is reported while a large pinset is checked.
 const GROUPS_AT_ONCE: usize = 20;
+
+const TOO_FEW: &str =
+    "one of their requests asks for more copies than there are other peers: add a peer, or lower that minimum";
 
 /// Reads the pins that every member should hold, and remembers those that are not confirmed yet.
 pub(crate) struct CommonPins {
@@ -199,9 +203,15 @@ impl CommonPins {
         let tally = drainer.census.take(self.question, all_of(&others, &held)).await;
         for cid in held {
             let missing = tally.of(&cid).iter().find(|copy| !copy.state.counts(Counting::Confirmed));
-            match missing
-                .map(|copy| format!("{} ({}) {}", drainer.roster.name_of(&copy.peer), copy.peer, obstacle(copy)))
-            {
+            let reason = missing
+                .map(|copy| format!("{} ({}) {}", drainer.roster.name_of(&copy.peer), copy.peer, obstacle(copy)));
+            let is_short = || {
+                Ok::<_, StateError>(
+                    copies::count(tally.of(&cid), Counting::Confirmed) < self.state.requests(&cid)?.copies_needed(),
+                )
+            };
+            let reason = if reason.is_none() && blocking(is_short)? { Some(TOO_FEW.into()) } else { reason };
+            match reason {
                 Some(reason) => count_waiting(&mut waiting, &reason, cid),
                 None => drop(self.unconfirmed.remove(&cid)),
             }

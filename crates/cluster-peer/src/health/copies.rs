@@ -9,7 +9,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_component::tasks::blocking;
-use cluster_core::allocate::facts::{Facts, needed};
+use cluster_core::allocate::facts::Facts;
 use cluster_core::pinset::complete::Complete;
 use cluster_core::pinset::sharded::Whole;
 use cluster_types::copies::{self, CopyState, Counting, PeerCopy};
@@ -76,6 +76,10 @@ impl Health {
         for (placement, pins) in self.state.placements()?.into_iter().filter(|(at, _)| facts.is_short(at)) {
             below.pins += pins;
             below.without_copy += if facts.copies(&placement) == 0 { pins } else { 0 };
+        }
+        for (pin, _) in self.planner.needing_more(facts.copies_for_all())? {
+            below.pins += 1;
+            note_oldest(&mut below, &pin);
         }
         Ok(below)
     }
@@ -185,10 +189,11 @@ impl Health {
     ) -> Result<Vec<Incomplete>, ClusterError> {
         let mut incomplete = Vec::new();
         for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
-            if let Some(pin) = self.state.get(&cid)? {
+            let requests = self.state.requests(&cid)?;
+            if let Some(pin) = requests.pin() {
                 let age = now.saturating_since(self.wanted_since(&pin)?);
                 let record = known::record(&*self.state, &pin)?;
-                incomplete.extend(Incomplete::of(pin, item, facts, age, record));
+                incomplete.extend(Incomplete::of(pin, requests.copies_needed(), item, facts, age, record));
             }
         }
         Ok(incomplete)
@@ -283,9 +288,17 @@ struct Incomplete {
 
 impl Incomplete {
     /// `None` also for a new pin that one of its peers holds, or that has just been made for new content.
-    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, age: Duration, record: Option<Complete>) -> Option<Self> {
+    fn of(
+        pin: Pin,
+        needed: usize,
+        item: &GlobalPinInfo,
+        facts: &Facts,
+        age: Duration,
+        record: Option<Complete>,
+    ) -> Option<Self> {
         let placement = Placement::of(&pin)?;
-        let (possible, needed, mut holders) = (facts.copies(&placement), needed(&placement), facts.holders(&placement));
+        let possible = facts.copies(&placement);
+        let mut holders = facts.holders(&placement);
         holders.retain(|peer| item.peer_map.get(peer).is_none_or(|at| !at.status.intersects(FAILED | ON_ITS_WAY)));
         let copy_at = |peer: PeerId| {
             let said = PinInfoShort { ipfs_peer_id: facts.of(&peer).daemon, ..PinInfoShort::default() };

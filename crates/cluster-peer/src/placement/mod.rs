@@ -9,6 +9,7 @@ mod choice;
 mod held;
 mod lacking;
 mod majority;
+mod minimums;
 mod pass;
 mod ping;
 mod rebalance;

@@ -56,6 +56,13 @@ impl Planner {
                 }
             }
         }
+        let mut rest = pass.choice.facts.clone();
+        rest.members.retain(|member, facts| *member != peer && facts.fate == Fate::Stays);
+        if !pass.choice.facts.of(&peer).is_follower {
+            let short = self.needing_more(rest.copies_for_all())?;
+            stuck += short.len();
+            example = example.or(short.into_iter().next().map(|(pin, _)| pin));
+        }
         let Some(Pin { cid, kind, options, .. }) = example else { return Ok(()) };
         let lower = match kind {
             PinType::Shard => format!(

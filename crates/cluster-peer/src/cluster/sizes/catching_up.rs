@@ -199,6 +199,7 @@ impl Worker for CatchingUp {
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
+        self.cluster.planner.fill_minimums().await?;
         let since = blocking(|| self.cluster.state.record(complete::SINCE))?;
         let Some(since) = since.filter(|_| self.cluster.can_record()) else {
             self.next_pass = self.next_pass.max(self.now() + TRIED_EVERY);

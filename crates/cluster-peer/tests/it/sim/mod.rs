@@ -27,6 +27,7 @@ mod jobs;
 mod log;
 mod lost_peers;
 mod membership;
+mod minimums;
 mod names;
 mod oracle;
 mod own_writes;

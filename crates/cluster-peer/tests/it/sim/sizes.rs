@@ -44,7 +44,7 @@ impl Cluster {
         (diagnosis.health.status, diagnosis.problems.iter().any(|problem| problem.kind == ProblemKind::NeverArrived))
     }
 
-    fn edit_records(&self, edits: Vec<Edit>) {
+    pub(super) fn edit_records(&self, edits: Vec<Edit>) {
         let consensus = self.peers[0].consensus();
         self.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
     }

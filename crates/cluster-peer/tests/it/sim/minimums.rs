@@ -1,0 +1,75 @@
+//! A request for every peer leaves the minimum of another request in force.
+
+use super::cluster::{Cluster, cid, copies};
+use super::peer::{Peer, Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use cluster_component::errors::ClusterError;
+use cluster_types::store::{Batch, Datastore as _, Table};
+use cluster_types::{Condition, DrainOrder, Edit, Owner, Pin, PinOptions};
+
+/// Two members, and a pin of which one owner wants so many copies, and another one a copy at every peer.
+fn clusters(wanted: i32) -> impl Iterator<Item = Cluster> {
+    [Some(founded_by(2)), None].into_iter().map(move |raft| {
+        let cluster = Cluster::of(2, &Setup { raft, ..setup(-1, -1) });
+        cluster.edit_records(vec![Edit::Request(Owner::uploader("ann"), Pin::new(cid(1), copies(wanted)))]);
+        cluster.edit_records(vec![Edit::Request(Owner::user("bob"), Pin::new(cid(1), copies(-1)))]);
+        cluster.run(60);
+        assert!(cluster.stored(1, 1).is_some_and(|pin| pin.is_everywhere()));
+        cluster
+    })
+}
+
+fn verdict(cluster: &Cluster) -> (Condition, u64) {
+    let health = cluster.ask(1, |c| c.health()).expect("a report");
+    (health.status, health.below_minimum.pins)
+}
+
+#[test]
+fn no_removal_or_drain_goes_below_it() {
+    for cluster in clusters(2) {
+        assert_eq!(verdict(&cluster), (Condition::Ok, 0));
+        let other = cluster.id(1);
+
+        let refusal = cluster.ask(0, move |c| async move { c.peer_remove(other).await }).expect_err("it is needed");
+        cluster.ask(1, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("begun");
+        cluster.run(120);
+
+        assert!(refusal.to_string().contains("fewer copies than the minimum"), "{refusal}");
+        let progress = cluster.ask(1, |c| async move { c.drain(None).await }).expect("an answer");
+        assert!(progress.waiting.iter().any(|waiting| waiting.reason.contains("more copies")), "{progress:?}");
+    }
+}
+
+#[test]
+fn too_few_members_are_reported_also_after_an_upgrade_until_the_request_ends() {
+    for mut cluster in clusters(3) {
+        assert_eq!(verdict(&cluster), (Condition::Degraded, 1));
+        let explanation = cluster.ask(1, |c| async move { c.explain(cid(1)).await }).expect("explained");
+        assert_eq!(explanation.summary, "Pinned on 2 of 2 peers, below the minimum of 3.");
+
+        let mut earlier = Batch::new();
+        earlier.delete(Table::Feed, [&b"f"[..], &3_u64.to_be_bytes(), &cid(1).to_bytes()].concat());
+        earlier.delete(Table::Feed, &b"F"[..]);
+        cluster.peers[1].store.write(earlier).expect("written");
+        assert_eq!(verdict(&cluster), (Condition::Ok, 0));
+        cluster.crash(1);
+        cluster.change(1, Peer::start);
+        cluster.run(60);
+        assert_eq!(verdict(&cluster), (Condition::Degraded, 1));
+
+        cluster.edit_records(vec![Edit::Withdraw(cid(1), Owner::uploader("ann"))]);
+        cluster.run(60);
+        assert_eq!(verdict(&cluster), (Condition::Ok, 0));
+    }
+}
+
+#[test]
+fn a_request_for_more_copies_than_members_is_refused() {
+    for cluster in clusters(2) {
+        let pin = |options: PinOptions| cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), options)).await });
+
+        assert!(matches!(pin(copies(3)), Err(ClusterError::Allocation(_))));
+        assert!(pin(copies(2)).is_ok());
+    }
+}
