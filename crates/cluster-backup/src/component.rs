@@ -309,6 +309,9 @@ impl BackupComponent {
 
     async fn work(&self, job: &Job, config: &BackupConfig, history: &History<PeerMemory>, task: &Task) -> Result<()> {
         let rpc = &self.parts.rpc;
+        if task.job_kind().and_then(remembered_as).is_some() {
+            history.take_from_former(&job.bucket).await?;
+        }
         match task {
             Task::Ordered(BackupOrder::List, _) => {
                 let survey = history.survey(&job.bucket).await?;

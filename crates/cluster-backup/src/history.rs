@@ -21,7 +21,8 @@
 //! while a backup of that one is running in its location. A location and its copies are one *series*: only a backup of the same
 //! series can outdate a record.
 //!
-//! The result of a check is never carried over. What it has found counts at other places too, until these have made a later one.
+//! Only a folder that turns from a key of one peer into a setting, or back, [takes](History::take_from_former) the results of its jobs along.
+//! Otherwise the result of a check is never carried over. What it has found counts at other places too, until these have made a later one.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
@@ -112,10 +113,9 @@ pub(crate) struct Checked {
     pub(crate) damaged: Vec<String>,
     /// The first damaged packs. The next check reads them again, also if their marks are lost.
     pub(crate) packs: BTreeSet<String>,
-    /// The last pack that was read in this round. Empty: the next round begins.
-    pub(crate) after: String,
-    /// The last pack when this round began. Later ones wait for the next, or a growing location would never let it end.
-    pub(crate) until: String,
+    /// The last pack that was read in this round. Empty: the next round begins. A round goes from the new packs to the old ones, or a
+    /// growing location would never let it end.
+    pub(crate) before: String,
     /// When the last round ended.
     pub(crate) completed_at: Option<Timestamp>,
     /// It is above those of all checks that had ended when this one began, at any place.
@@ -415,6 +415,25 @@ impl<M: Memory> History<M> {
         let series = latest.series.or_else(|| after.made(&self.place).pop().map(|(_, made)| made.series));
         let series = series.unwrap_or(next_sequence);
         Ok(Survey { backups, vanished, foreign, next_sequence, series, places, latest })
+    }
+
+    /// Moves the results of jobs here from the former place, if that is this location. Call this before a job that replaces any.
+    pub(crate) async fn take_from_former(&self, bucket: &Bucket) -> Result<()> {
+        let Some(former) = &self.former else { return Ok(()) };
+        let names = ["checked", "vanished", "suspect"].into_iter().chain(Kind::ALL.map(Kind::name));
+        let remembered = self.read().await?;
+        let found = Vec::from_iter(names.filter_map(|name| Some((name, remembered.0.get(&key_at(former, name))?))));
+        if found.is_empty() || !self.survey(bucket).await?.places.contains(former) {
+            return Ok(());
+        }
+        let own = found.iter().map(|(name, value)| (key_at(&self.place, name), Some((*value).clone())));
+        let mut edits = BTreeMap::from_iter(own.filter(|(key, _)| !remembered.0.contains_key(key)));
+        let checks = Vec::from_iter([former, &self.place].into_iter().filter_map(|place| remembered.checked(place)));
+        let is_unread_copy = checks.iter().any(|it| it.is_unread_copy);
+        let last = checks.into_iter().max_by_key(|it| it.number).map(|it| Checked { is_unread_copy, ..it });
+        edits.extend([edit(key_at(&self.place, "checked"), last)]);
+        edits.extend([self.suspects(&remembered.suspects(former) | &remembered.suspects(&self.place))]);
+        self.change(edits.into_iter().chain(found.iter().map(|(name, _)| (key_at(former, name), None))).collect()).await
     }
 
     /// Returns the number of the backup. One that takes over accepts the loss of the vanished ones. It adopts the others, as does the

@@ -30,7 +30,7 @@ enum Verdict {
 /// Those of packs or of backups, by their names. One that has gone during the check has none.
 type Verdicts = BTreeMap<String, Verdict>;
 
-/// `share`: reads only this part of the bytes, after the packs that were read last, and at least one pack.
+/// `share`: reads only this part of the bytes, from the packs that were read last towards the oldest.
 pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option<f64>) -> Result<()> {
     let mut survey = history.survey(&job.bucket).await?;
     let unfinished = Vec::from_iter(survey.backups.extract_if(.., |backup| backup.manifest.is_none()));
@@ -43,20 +43,16 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     }
     report_vanished(job, &survey).await;
     let remembered = history.read().await?;
-    let before = remembered.checked(&history.place).unwrap_or_default();
+    let earlier = remembered.checked(&history.place).unwrap_or_default();
     // While backups are away, no check ends that doubt.
-    let share = share.filter(|_| !before.is_unread_copy || !survey.vanished.is_empty());
+    let share = share.filter(|_| !earlier.is_unread_copy || !survey.vanished.is_empty());
     let suspects = remembered.suspects(&history.place);
     // Another place can be the same location.
     let known_damaged = BTreeSet::from_iter(remembered.checks().flat_map(|checked| checked.packs));
     let retired = retired::list(&job.bucket).await?;
     let packs = list_packs(job).await?;
-    let is_in_round = share.is_some() && !before.after.is_empty() && !before.until.is_empty();
-    let until = if is_in_round { before.until.clone() } else { packs.keys().next_back().cloned().unwrap_or_default() };
-    let (due, is_last) = match share {
-        Some(share) => next_part(&packs, (&before.after, &until), share),
-        None => (packs.keys().cloned().collect(), true),
-    };
+    let due = share.map_or_else(|| packs.keys().cloned().collect(), |share| next_part(&packs, &earlier.before, share));
+    let is_last = due.is_empty() || due.first() == packs.keys().next();
     let is_due = |name: &String| {
         share.is_none()
             || due.contains(name)
@@ -90,21 +86,21 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, share: Option
     let last_survey = survey_again(job, history, &survey, &verdicts).await?;
     let vanished = BTreeSet::from_iter(survey.vanished.iter().chain(&last_survey.vanished).map(|(id, _)| id));
     let is_away = |id: &&String| vanished.contains(id) && verdicts.get(*id) != Some(&Verdict::Damaged);
-    let mut checked = before.clone();
+    let mut checked = earlier.clone();
     // What is away can return, and is no better then.
-    checked.damaged = before.damaged.iter().filter(is_away).cloned().chain(damaged_in(&verdicts)).collect();
+    checked.damaged = earlier.damaged.iter().filter(is_away).cloned().chain(damaged_in(&verdicts)).collect();
     let lacks_any = !vanished.is_empty() || !checked.damaged.is_empty();
     let is_unjudged = |name: &&String| lacks_any && !read.contains_key(*name);
-    checked.packs = damaged.iter().chain(before.packs.iter().filter(is_unjudged)).take(SUSPECTS_MAX).cloned().collect();
+    checked.packs =
+        damaged.iter().chain(earlier.packs.iter().filter(is_unjudged)).take(SUSPECTS_MAX).cloned().collect();
     checked.number = remembered.checks().map(|checked| checked.number).max().unwrap_or(0) + 1;
-    if vanished.is_empty() || due.last().is_none_or(|name| read.contains_key(name)) {
-        checked.after = due.last().filter(|_| !is_last).cloned().unwrap_or_default();
-        checked.until = until;
+    if vanished.is_empty() || due.first().is_none_or(|name| read.contains_key(name)) {
+        checked.before = due.first().filter(|_| !is_last).cloned().unwrap_or_default();
     }
     if vanished.is_empty() {
-        checked.completed_at = if is_last { Some(job.started_at) } else { before.completed_at };
+        checked.completed_at = if is_last { Some(job.started_at) } else { earlier.completed_at };
         checked.is_unread_copy = false;
-        checked.covered = survey.backups.last().filter(|_| share.is_none()).map_or(before.covered, Stored::sequence);
+        checked.covered = survey.backups.last().filter(|_| share.is_none()).map_or(earlier.covered, Stored::sequence);
     }
     let cleared = BTreeSet::from_iter(suspects.difference(&damaged).filter(|name| !is_unjudged(name)).cloned());
     // Two checks of packs can have written at the same time.
@@ -143,19 +139,18 @@ fn damaged_in(verdicts: &Verdicts) -> impl Iterator<Item = String> {
     verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::Damaged).map(|(name, _)| name.clone())
 }
 
-/// Also returns whether it ends the round. It is empty if a prune has removed the rest of that.
-fn next_part(packs: &BTreeMap<String, Listed>, (after, until): (&str, &str), share: f64) -> (BTreeSet<String>, bool) {
+/// It has at least one pack, unless a prune has removed the rest of the round.
+fn next_part(packs: &BTreeMap<String, Listed>, before: &str, share: f64) -> BTreeSet<String> {
     let mut left = packs.values().map(|pack| pack.size).sum::<u64>() as f64 * share;
-    let mut rest = packs.iter().filter(|(name, _)| after < name.as_str() && name.as_str() <= until);
     let mut part = BTreeSet::new();
-    for (name, pack) in rest.by_ref() {
+    for (name, pack) in packs.iter().rev().filter(|(name, _)| before.is_empty() || name.as_str() < before) {
         part.insert(name.clone());
         left -= pack.size as f64;
         if left <= 0.0 {
             break;
         }
     }
-    (part, rest.next().is_none())
+    part
 }
 
 async fn check_backups(job: &Job, catalog: &Catalog, backups: &[Stored]) -> Result<Verdicts> {

@@ -176,7 +176,7 @@ async fn a_full_location_can_be_pruned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn checks_of_parts_return_to_the_first_pack_while_the_location_grows() {
+async fn checks_of_parts_reach_the_oldest_pack_while_the_location_grows() {
     let world = World::with(&[1, 2, 3]);
     world.create(1).await.unwrap();
     let names = world.names(pack::FOLDER).await;
@@ -184,7 +184,7 @@ async fn checks_of_parts_return_to_the_first_pack_while_the_location_grows() {
     check().await;
     world.change(&names[0], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
 
-    for file in (10..).take(names.len()) {
+    for file in (10..).take(names.len() - 1) {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         world.set(&[1, 2, 3, file]);
         world.create(1).await.unwrap();
@@ -200,7 +200,7 @@ async fn checks_of_parts_find_any_damage_within_one_round_and_a_backup_heals_it(
     whole.create(1).await.unwrap();
     let names = whole.names(pack::FOLDER).await;
     assert!(names.len() > 3);
-    for (at, name) in names.iter().enumerate() {
+    for (at, name) in names.iter().rev().enumerate() {
         let world = whole.fork();
         world.change(name, |bytes| *bytes.last_mut().unwrap() ^= 1).await;
         let check = async || {

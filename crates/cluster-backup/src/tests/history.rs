@@ -324,6 +324,26 @@ async fn a_copy_is_a_problem_until_a_check_has_read_all_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_folder_keeps_its_problems_when_it_becomes_a_setting_and_when_that_ends() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+    let of_file = History { former: Some("setting".into()), ..world.history() };
+    let of_setting = History { place: "setting".into(), former: Some(of_file.place.clone()), ..world.history() };
+    of_file.await_check("a list is missing").await.unwrap();
+    let problems = async |history: &History<_>| {
+        let remembered = history.read().await.unwrap();
+        crate::status::problems(&remembered, &history.own_places(&remembered), Default::default())
+    };
+
+    for history in [&of_setting, &of_file] {
+        history.take_from_former(&world.bucket(0)).await.unwrap();
+        create::run(&world.job(1).0, history, &world, Default::default(), false).await.unwrap();
+
+        assert!(matches!(&problems(history).await[..], [only] if only.contains("a list is missing")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_takeover_that_has_written_nothing_makes_no_second_owner() {
     let archive = World::with(&[1]);
     archive.create(1).await.unwrap();
