@@ -130,15 +130,23 @@ impl Shards {
         })
     }
 
-    /// Opens the streams to these peers, or else to newly allocated ones.
-    async fn open_shard(&self, peers: Option<Vec<PeerId>>) -> Result<Shard, ClusterError> {
+    async fn open_shard(&self) -> Result<Shard, ClusterError> {
         let pin = Pin::new(Cid(Default::default()), self.options.clone());
-        let allocations = match peers {
-            Some(peers) => peers,
-            None => allocate(&self.rpc, pin.clone()).await?,
-        };
-        let volunteers = volunteers(&self.rpc, pin).await?;
-        let (blocks, stored) = Destinations::open(&self.rpc, self.grace.clone(), &allocations, &volunteers);
+        let allocations = allocate(&self.rpc, pin.clone()).await?;
+        Ok(self.open_to(allocations, &volunteers(&self.rpc, pin).await?, self.grace.clone()))
+    }
+
+    /// The cluster DAG is for every peer, and not all can fetch it. The add relies only on this one and on those of its last shard.
+    async fn open_list(&self, last: &[PeerId]) -> Result<Shard, ClusterError> {
+        let pin = sharded::list(Cid(Default::default()), Cid(Default::default()), &self.options);
+        let pin = Pin::new(pin.cid, pin.options);
+        let others = [allocate(&self.rpc, pin.clone()).await?, volunteers(&self.rpc, pin).await?].concat();
+        let peers = BTreeSet::from_iter(last.iter().copied().chain([self.rpc.me()]));
+        Ok(self.open_to(Vec::from_iter(peers), &others, Grace::new(&self.clock)))
+    }
+
+    fn open_to(&self, allocations: Vec<PeerId>, volunteers: &[PeerId], grace: Grace) -> Shard {
+        let (blocks, stored) = Destinations::open(&self.rpc, grace, &allocations, volunteers);
         let (mut outcome, received) = oneshot::channel();
         let task = async move {
             let ended = match select(pin!(stored), outcome.cancellation()).await {
@@ -148,7 +156,7 @@ impl Shards {
             let _nobody_waits = outcome.send(ended);
         };
         self.tasks.spawn_isolated("add-shard", self.tasks.until_stopped(Box::pin(patience::carry(task))));
-        Ok(Shard { allocations, blocks, stored: Some(received), links: Vec::new(), size: 0 })
+        Shard { allocations, blocks, stored: Some(received), links: Vec::new(), size: 0 }
     }
 
     /// Pins a part under the hold, and has a peer that has stored its blocks protect them.
@@ -218,7 +226,7 @@ impl Shards {
         };
         let shard = match self.open.take() {
             Some(shard) => shard,
-            None => self.open_shard(None).await?,
+            None => self.open_shard().await?,
         };
         let shard = self.open.insert(shard);
         shard.size += size;
@@ -261,7 +269,7 @@ impl Shards {
         }
     }
 
-    /// Ends the last shard, and stores the cluster DAG at this peer and at those of that shard. Returns the lines about both for the client, and
+    /// Ends the last shard, and stores the cluster DAG. Returns the lines about both for the client, and
     /// the pin of the root.
     ///
     /// # Errors
@@ -271,8 +279,7 @@ impl Shards {
             return Err(ClusterError::Body("there is nothing to shard: all content is inlined in CIDs".into()));
         };
         let shard = self.close(last).await?;
-        let peers = BTreeSet::from_iter(shard.allocations.iter().copied().chain([self.rpc.me()]));
-        let mut top = self.open_shard(Some(Vec::from_iter(peers))).await?;
+        let mut top = self.open_list(&shard.allocations).await?;
         top.links = self.done.iter().map(|pin| pin.cid).collect();
         let (cid, _, stored) = top.finish().await?;
         self.list_holders = stored;

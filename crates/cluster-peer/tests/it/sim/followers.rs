@@ -201,7 +201,7 @@ fn a_follower_that_takes_no_blocks_delays_an_upload_only_for_seconds() {
 fn a_follower_gets_the_list_of_shards_with_an_upload() {
     let cluster = with_members(1);
     let adder = cluster.peers[1].adder();
-    let options = PinOptions { shard_size: 250, ..PinOptions::default() };
+    let options = PinOptions { shard_size: 250, user_allocations: Some(vec![cluster.id(1)]), ..copies(1) };
 
     cluster.ask(1, |_| async move { Uploads::default().add(adder, 1, options, true).await }).expect("added");
 
