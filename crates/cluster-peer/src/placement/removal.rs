@@ -66,7 +66,7 @@ impl Planner {
         let Some(Pin { cid, kind, options, .. }) = example else { return Ok(()) };
         let lower = match kind {
             PinType::Shard => format!(
-                "add the sharded content of {:?} again with fewer copies, after unpinning its root (`pin ls --filter meta-pin`)",
+                "lower the copies of the root of {:?} with `pin add --replication N ROOT` (`pin ls --filter meta-pin` lists the roots)",
                 options.name
             ),
             _ => "pin again with a lower replication factor".into(),
@@ -145,6 +145,6 @@ impl Planner {
 fn too_few(Shortage { needed, available, .. }: Shortage) -> String {
     format!(
         "too few other peers ({available} of {needed}) can take them: add a peer or more space, or pin them again with a lower replication \
-         factor (sharded content must be unpinned and added again)"
+         factor (for sharded content, its root)"
     )
 }
