@@ -6,6 +6,7 @@ use crate::sharding::WITHOUT_LIST;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
+use cluster_core::pinset::minimums;
 use cluster_core::pinset::sharded::{Whole, is_below_root, lacks_list};
 use cluster_types::copies::{CopyState, Counting};
 use cluster_types::health::PinsetState;
@@ -63,6 +64,11 @@ impl MainCluster {
         let members = self.all_members().await?;
         let mut present = self.roster.present().await?;
         let survey = self.census.quick_survey(&mut present, &Vec::from_iter(pins.iter().map(|pin| pin.cid))).await;
+        let copies = self.roster.facts_of_present().await?.copies_for_all();
+        for &Pin { cid, .. } in pins.iter().filter(|pin| pin.is_everywhere()) {
+            let needed = minimums::raised(&self.stored_requests(cid).await?).filter(|needed| *needed > copies);
+            reports.extend(needed.map(|needed| self.minimum_report(cid, copies, needed)));
+        }
         let mut orders = Orders::new();
         for pin in pins {
             reports.extend(self.unplaced_report(&pin));
@@ -150,12 +156,13 @@ impl MainCluster {
     /// About the pins for every peer that need more copies than there are peers.
     async fn minimum_reports(&self) -> Result<Vec<CopyCheck>, ClusterError> {
         let copies = self.roster.facts_of_present().await?.copies_for_all();
-        let report = |(pin, needed): (Pin, usize)| {
-            let error =
-                format!("only {copies} of its {needed} copies have a peer: add a peer, or ask for fewer copies");
-            self.own_report(Some(pin.cid), CheckResult::Missing, error)
-        };
-        Ok(self.planner.needing_more(copies)?.into_iter().map(report).collect())
+        let short = self.planner.needing_more(copies)?;
+        Ok(short.into_iter().map(|(pin, needed)| self.minimum_report(pin.cid, copies, needed)).collect())
+    }
+
+    fn minimum_report(&self, cid: Cid, copies: usize, needed: usize) -> CopyCheck {
+        let error = format!("only {copies} of its {needed} copies have a peer: add a peer, or ask for fewer copies");
+        self.own_report(Some(cid), CheckResult::Missing, error)
     }
 
     fn unplaced_report(&self, pin: &Pin) -> Option<CopyCheck> {

@@ -3,10 +3,12 @@
 use super::cluster::{Cluster, cid, copies};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use super::uploads::{Uploads, root};
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_types::store::{Batch, Datastore as _, Table};
 use cluster_types::{Condition, DrainOrder, Edit, Owner, Pin, PinOptions};
+use futures::TryStreamExt;
 
 /// Two members, and a pin of which one owner wants so many copies, and another one a copy at every peer.
 fn clusters(wanted: i32) -> impl Iterator<Item = Cluster> {
@@ -47,6 +49,8 @@ fn too_few_members_are_reported_also_after_an_upgrade_until_the_request_ends() {
         assert_eq!(verdict(&cluster), (Condition::Degraded, 1));
         let explanation = cluster.ask(1, |c| async move { c.explain(cid(1)).await }).expect("explained");
         assert_eq!(explanation.summary, "Pinned on 2 of 2 peers, below the minimum of 3.");
+        let checks = cluster.ask(1, |c| c.verify(Some(cid(1))).try_concat()).expect("checked");
+        assert!(checks.iter().any(|check| check.error.contains("2 of its 3 copies")), "{checks:?}");
 
         let mut earlier = Batch::new();
         earlier.delete(Table::Feed, [&b"f"[..], &3_u64.to_be_bytes(), &cid(1).to_bytes()].concat());
@@ -71,5 +75,21 @@ fn a_request_for_more_copies_than_members_is_refused() {
 
         assert!(matches!(pin(copies(3)), Err(ClusterError::Allocation(_))));
         assert!(pin(copies(2)).is_ok());
+    }
+}
+
+#[test]
+fn an_upload_with_the_default_of_every_peer_keeps_it() {
+    for shard_size in [0, 250] {
+        let cluster = Cluster::of(3, &setup(-1, -1));
+        let upload = |options: PinOptions| {
+            let adder = cluster.peers[0].adder();
+            let options = PinOptions { shard_size, ..options };
+            cluster.ask(0, |_| async move { Uploads::default().add(adder, 1, options, true).await }).expect("added");
+            let pin = cluster.ask(0, |c| async move { c.pin_get(&root(1)).await }).expect("pinned");
+            pin.options.replication_factor_min
+        };
+
+        assert_eq!([copies(2), PinOptions::default(), copies(-1)].map(upload), [2, 2, -1]);
     }
 }
