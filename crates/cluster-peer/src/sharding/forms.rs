@@ -7,7 +7,7 @@ use cluster_component::component::{IpfsConnector, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::sharded::{Whole, keeps_part};
+use cluster_core::pinset::sharded::{Whole, is_below_root, keeps_part};
 use cluster_types::{PeerId, Pin};
 
 /// How many shards are asked about at a time.
@@ -38,9 +38,11 @@ impl Forms<'_> {
         let Ok(shards) = shards_in(self.connector, self.clock, &whole.list, super::LISTED_WITHIN).await else {
             return Ok(false);
         };
+        // After a merge, the root can ask for more copies than its shards do yet.
+        let is_settled = |shard: &Pin| keeps_part(&whole.list, shard) && !is_below_root(shard, &root);
         for shards in shards.chunks(SHARDS_AT_ONCE) {
             let pins = blocking(|| shards.iter().map(|shard| self.state.get(shard)).collect::<Result<Option<_>, _>>())?;
-            let Some(pins) = pins.filter(|pins: &Vec<Pin>| pins.iter().all(|pin| keeps_part(&whole.list, pin))) else {
+            let Some(pins) = pins.filter(|pins: &Vec<Pin>| pins.iter().all(is_settled)) else {
                 return Ok(false);
             };
             if !self.are_confirmed(pins, &take).await {
