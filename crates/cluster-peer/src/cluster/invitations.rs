@@ -104,7 +104,7 @@ impl MainCluster {
         Err(ClusterError::Invalid(format!(
             "this peer has removed {}, which is a member there. If that must stay removed, run `ipfs-cluster-ctl peers rm` there \
              first. Otherwise run `state export -f pins.json` and `state cleanup` here, delete the line `# removed {member}` in \
-             `peerstore`, run `state import pins.json`, and then repeat this command",
+             `peerstore`, run `state import pins.json` (first delete the pins that must stay removed from that file), and then repeat this command",
             self.roster.title(member)
         )))
     }

@@ -92,7 +92,8 @@ pub(super) fn refuse_own_raft(
     let me = daemon::load_identity(folder)?.id();
     let home = Offline::open(configuration, folder).and_then(|state| state.raft_home(&me)).doing(JOINING)?;
     if home.is_some_and(|members| !peer_id_of(member).is_some_and(|peer| members.contains(&peer))) {
-        let text = "this raft peer has pins or members of its own (run `state cleanup` first, which keeps a backup)";
+        let text = "this raft peer has pins or members of its own (set up a new peer with --config FOLDER; or, if that cluster uses \
+                    raft too, run `state cleanup` first, which keeps a backup)";
         return Err(Failure::new(JOINING, text));
     }
     Ok(())
