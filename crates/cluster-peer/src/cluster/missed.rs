@@ -71,10 +71,13 @@ impl MainCluster {
     async fn has_changes_of(&self, members: BTreeSet<PeerId>) -> Result<bool, ClusterError> {
         let ask = async |peer| {
             let answer = self.catch_up_with(peer).await?;
+            if answer == CatchUp::Done && !self.learn_members_of(peer).await {
+                return Ok(CatchUp::Unanswered);
+            }
             Ok::<_, ClusterError>(self.sampled(peer, answer).await.unwrap_or(CatchUp::Unanswered))
         };
-        let answers = try_join_all(members.into_iter().map(ask)).await?;
-        Ok(!answers.contains(&CatchUp::Unanswered))
+        let answers = try_join_all(members.iter().copied().map(ask)).await?;
+        Ok(!answers.contains(&CatchUp::Unanswered) && self.roster.voters().await?.is_subset(&members))
     }
 
     pub(super) async fn catch_up_with(&self, peer: PeerId) -> Result<CatchUp, ClusterError> {

@@ -34,6 +34,7 @@ mod lifecycle;
 mod members;
 mod membership;
 mod merge;
+mod met_members;
 mod missed;
 mod only_copies;
 mod open_batches;

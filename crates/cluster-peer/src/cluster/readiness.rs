@@ -26,7 +26,7 @@ const AWAITED_MAX: usize = 64;
 pub(super) const ASKED_MAX: usize = 16;
 
 /// A peer that does not answer in this time counts as down.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// How often this peer looks whether what it has heard of is here.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -207,29 +207,6 @@ impl MainCluster {
             self.arrival.subscribe().wait_for(|arrival| *arrival != Arrival::Awaited).await.map(drop);
         if !self.config.follower_mode {
             join_all(running.iter().map(|peer| self.adopt_members_of(*peer))).await;
-        }
-    }
-
-    async fn adopt_members_of(&self, peer: PeerId) {
-        let asking = async {
-            let met = self.parts.rpc.call::<ClusterRpc::MetMembers>(Target::Peer(peer), ()).await.ok()?;
-            // Their trust can be in the records.
-            self.parts.consensus.catch_up_with_records(peer).await.ok()?;
-            self.load_settings().ok().map(|()| met)
-        };
-        self.roster.adopt(in_time(&*self.parts.clock, ANSWER_MAX, asking).await.flatten().unwrap_or_default());
-        // A member that is down can outlast all peers whose addresses it has.
-        let network = &self.parts.network;
-        let mut absent = self.roster.met();
-        absent.retain(|(member, _)| !network.connected().contains(member) && !network.remembered().contains(member));
-        if absent.is_empty() {
-            return;
-        }
-        let asking = self.parts.rpc.call::<ClusterRpc::MetAddresses>(Target::Peer(peer), ());
-        let addresses = in_time(&*self.parts.clock, ANSWER_MAX, asking).await.and_then(Result::ok).unwrap_or_default();
-        let is_of = |address: &Multiaddr, member: &PeerId| address.iter().last() == Some(Protocol::P2p(*member));
-        for (member, _) in absent {
-            addresses.iter().filter(|address| is_of(address, &member)).for_each(|address| network.remember(address));
         }
     }
 

@@ -153,6 +153,23 @@ fn a_peer_that_stops_right_after_it_has_met_a_member_misses_it_at_its_next_start
 }
 
 #[test]
+fn a_peer_that_starts_first_learns_of_a_member_that_has_joined_and_gone_down_without_it() {
+    let mut cluster = Cluster::of(2, &setup(-1, -1));
+    cluster.crash(0);
+    cluster.add_peer(setup(-1, -1));
+    cluster.run(60);
+    (1..3).for_each(|number| cluster.crash(number));
+
+    for number in 0..2 {
+        cluster.change(number, Peer::start);
+        cluster.run(100);
+    }
+
+    let missing = cluster.health_at(0).peers.into_iter().filter(|member| member.state == Presence::Missing);
+    assert_eq!(Vec::from_iter(missing.map(|member| member.peer)), [Some(cluster.id(2))]);
+}
+
+#[test]
 fn followers_that_have_gone_are_neither_missed_nor_needed_for_a_majority() {
     let follower = Setup { follows: true, ..setup(-1, -1) };
     let mut cluster = Cluster::with(vec![setup(-1, -1), follower.clone(), follower]);
