@@ -310,7 +310,7 @@ impl BackupComponent {
     async fn work(&self, job: &Job, config: &BackupConfig, history: &History<PeerMemory>, task: &Task) -> Result<()> {
         let rpc = &self.parts.rpc;
         if task.job_kind().and_then(remembered_as).is_some() {
-            history.take_from_former(&job.bucket).await?;
+            history.take_from_former().await?;
         }
         match task {
             Task::Ordered(BackupOrder::List, _) => {
@@ -458,11 +458,7 @@ impl Backups for BackupComponent {
         let config = self.config.get();
         let history = self.history(&config);
         let remembered = history.read().await?;
-        let mut own = if config.location.is_empty() { Vec::new() } else { history.own_places(&remembered) };
-        // Until its first backup, a location can be the previous one at another address.
-        if !own.is_empty() && remembered.last_finished(&history.place).is_none() {
-            own.extend(remembered.latest_place());
-        }
+        let own = if config.location.is_empty() { Vec::new() } else { history.reported_places(&remembered) };
         let mut problems = status::problems(&remembered, &own, self.now());
         problems
             .extend(self.inherited_for(&config).into_iter().flat_map(|it| it.problems(&remembered, &history.place)));

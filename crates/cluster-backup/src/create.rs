@@ -75,6 +75,7 @@ pub(crate) async fn run(
         survey.check_is_ours(&job.bucket).await?;
     }
     job.accept();
+    survey.note_damage(job, &history.read().await?);
     let sequence = history.begin(&id, &survey, takes_over).await?;
     manifest::begin(&job.bucket, &id, sequence, history.me).await?;
     if let Some(other) = history.rival(&job.bucket, &survey).await? {

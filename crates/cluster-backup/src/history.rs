@@ -26,6 +26,7 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
+use crate::job::Job;
 use crate::manifest::{self, EARLY, Flaw, MANIFEST, STARTED, Stored, time_of};
 use crate::pack;
 use cluster_types::account::{RecordEdits, Records};
@@ -295,9 +296,20 @@ impl Remembered {
     }
 
     /// Where the cluster has finished its latest backup, by the dates.
-    pub(crate) fn latest_place(&self) -> Option<String> {
+    fn latest_place(&self) -> Option<String> {
         let finished = self.below::<Made>(MADE).filter(|(_, made)| made.pins_incomplete.is_some());
         Some(finished.last()?.0.rsplit_once('/')?.1.to_owned())
+    }
+
+    /// The last finished backup at a place.
+    fn last_made(&self, place: &str) -> Option<Made> {
+        self.made(place).into_iter().map(|(_, made)| made).rfind(|made| made.pins_incomplete.is_some())
+    }
+
+    /// Of these places, the first that has the latest finished backup.
+    pub(crate) fn latest_of<'a>(&self, places: &'a [String]) -> Option<&'a String> {
+        let numbered = places.iter().rev().filter_map(|place| Some((self.last_made(place)?.sequence, place)));
+        numbered.max_by_key(|(sequence, _)| *sequence).map(|(_, place)| place)
     }
 
     fn has_made(&self, id: &str) -> bool {
@@ -352,6 +364,24 @@ impl<M: Memory> History<M> {
         let former = self.former.clone().filter(|former| last.is_none() || remembered.last_finished(former).is_none());
         let others = last.into_iter().flat_map(|(id, _)| remembered.places_of(id)).chain(former);
         [self.place.clone()].into_iter().chain(others.filter(|place| *place != self.place)).collect()
+    }
+
+    /// Those, and the place that has continued the backups. Until the next one here, its records are the newer ones.
+    pub(crate) fn reported_places(&self, remembered: &Remembered) -> Vec<String> {
+        let mut places = self.own_places(remembered);
+        let later = match remembered.last_made(&self.place) {
+            // Until its first backup, a location can be the previous one at another address.
+            None => remembered.latest_place(),
+            Some(own) => {
+                let is_later = |made: &Made| {
+                    made.pins_incomplete.is_some() && made.series == own.series && made.sequence > own.sequence
+                };
+                let later = remembered.below::<Made>(MADE).filter(|(_, made)| is_later(made));
+                later.max_by_key(|(_, made)| made.sequence).and_then(|(key, _)| Some(key.rsplit_once('/')?.1.into()))
+            }
+        };
+        places.extend(later);
+        places
     }
 
     /// Whether the cluster knows of a finished backup at this location.
@@ -418,12 +448,13 @@ impl<M: Memory> History<M> {
     }
 
     /// Moves the results of jobs here from the former place, if that is this location. Call this before a job that replaces any.
-    pub(crate) async fn take_from_former(&self, bucket: &Bucket) -> Result<()> {
+    pub(crate) async fn take_from_former(&self) -> Result<()> {
         let Some(former) = &self.former else { return Ok(()) };
         let names = ["checked", "vanished", "suspect"].into_iter().chain(Kind::ALL.map(Kind::name));
         let remembered = self.read().await?;
         let found = Vec::from_iter(names.filter_map(|name| Some((name, remembered.0.get(&key_at(former, name))?))));
-        if found.is_empty() || !self.survey(bucket).await?.places.contains(former) {
+        let both = remembered.last_made(former).zip(remembered.last_made(&self.place));
+        if found.is_empty() || both.is_some_and(|(one, other)| one.series != other.series) {
             return Ok(());
         }
         let own = found.iter().map(|(name, value)| (key_at(&self.place, name), Some((*value).clone())));
@@ -655,6 +686,16 @@ impl Survey {
     pub(crate) fn damaged(&self, remembered: &Remembered) -> Vec<String> {
         let is_listed = |id: &str| self.backups.iter().any(|backup| backup.id == id);
         Vec::from_iter(remembered.damaged_at(&self.places[0], is_listed))
+    }
+
+    /// Tells the job of a damaged backup that no check has found yet.
+    pub(crate) fn note_damage(&self, job: &Job, remembered: &Remembered) {
+        let mut known = self.damaged(remembered);
+        known.extend(self.vanished.iter().map(|(id, _)| id.clone()));
+        let is_new = |it: &&Stored| it.summary().state == BackupState::Damaged && !known.contains(&it.id);
+        if let Some(backup) = self.backups.iter().find(is_new) {
+            job.met_damage(format!("the backup {} is damaged", backup.id));
+        }
     }
 
     /// All backups in their order. Those that have vanished are damaged.

@@ -110,6 +110,10 @@ impl Worker for Schedule {
         }
         let config = this.config.get();
         let history = this.history(&config);
+        // The jobs can all run at other peers from now on.
+        if this.parts.settings.is_set(SETTING) {
+            history.take_from_former().await?;
+        }
         let remembered = history.read().await?;
         update_metrics(this, &remembered, &history.place);
         if !update_plans(this, &config, &history, &remembered).await? {

@@ -69,8 +69,8 @@ pub(crate) fn problems(remembered: &Remembered, own: &[String], now: Timestamp) 
         )
     });
     let problems = |place: &str| {
-        // Until its first backup, the peer's place has the backups of another one.
-        let recorded = own.iter().find(|place| remembered.last_finished(place).is_some());
+        // Until its next backup, the peer's place has the backups of another one.
+        let recorded = remembered.latest_of(own);
         let damaged = match own.iter().position(|it| it == place) {
             Some(0) => damaged(remembered, place, recorded.map_or(place, String::as_str)),
             Some(_) if remembered.plan(place).is_none() => BTreeSet::new(),

@@ -49,6 +49,7 @@ pub(crate) async fn run(job: &Job, history: &History<impl Memory>, order: Order)
     job.accept();
     let catalog = Catalog::load(job, Purpose::Read).await?;
     let remembered = history.read().await?;
+    survey.note_damage(job, &remembered);
     let damaged = survey.damaged(&remembered);
     let mut retained = retained(job, all, &damaged, order).await;
     let mut doubted = relying_on(job, &catalog, all, &remembered).await?;

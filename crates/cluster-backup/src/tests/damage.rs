@@ -195,6 +195,22 @@ async fn checks_of_parts_reach_the_oldest_pack_while_the_location_grows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_meets_a_damaged_manifest_until_a_check_has_found_it() {
+    let world = backed_up().await;
+    let name = crate::manifest::path(&world.finished().await[0], crate::manifest::MANIFEST);
+    world.change(&name, |bytes| bytes.truncate(10)).await;
+    let meets = async || {
+        let (job, _reports) = world.job(1);
+        create::run(&job, &world.history(), &world, Default::default(), false).await.unwrap();
+        job.first_damage().is_some()
+    };
+
+    assert!(meets().await);
+    world.verify().await;
+    assert!(!meets().await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn checks_of_parts_find_any_damage_within_one_round_and_a_backup_heals_it() {
     let whole = World::with(&Vec::from_iter(1..=9)).encrypted();
     whole.create(1).await.unwrap();

@@ -332,11 +332,12 @@ async fn a_folder_keeps_its_problems_when_it_becomes_a_setting_and_when_that_end
     of_file.await_check("a list is missing").await.unwrap();
     let problems = async |history: &History<_>| {
         let remembered = history.read().await.unwrap();
-        crate::status::problems(&remembered, &history.own_places(&remembered), Default::default())
+        crate::status::problems(&remembered, &history.reported_places(&remembered), Default::default())
     };
 
     for history in [&of_setting, &of_file] {
-        history.take_from_former(&world.bucket(0)).await.unwrap();
+        assert_eq!(problems(history).await.len(), 1);
+        history.take_from_former().await.unwrap();
         create::run(&world.job(1).0, history, &world, Default::default(), false).await.unwrap();
 
         assert!(matches!(&problems(history).await[..], [only] if only.contains("a list is missing")));
