@@ -27,16 +27,6 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
     }
 }
 
-/// Gives a pin for every peer the factors of a request for several copies, and returns whether it has done so. Call this if no client
-/// has chosen every peer: one copy would be enough for that.
-pub fn keep_minimum(pin: &mut Pin, chosen: &Pin) -> bool {
-    let keeps = pin.is_everywhere() && chosen.options.replication_factor_min > 1;
-    if keeps {
-        copy_factors(pin, chosen);
-    }
-    keeps
-}
-
 /// The request that an extension by this owner begins with. The shared one takes over those of uploads, as in a `pin add`.
 #[must_use]
 pub fn to_extend(requests: &Requests, owner: &Owner, now: Timestamp) -> Option<Pin> {
@@ -154,7 +144,7 @@ pub fn time_of_rank(requests: &Requests, owner: &Owner) -> Option<Timestamp> {
 }
 
 /// What an update by this owner copies: its own request, or else the combined pin. Unless there is a shared request, that
-/// has the name and the metadata which the calling `user` has given it. Another owner's request for every peer does not replace its minimum.
+/// has the name and the metadata which the calling `user` has given it.
 #[must_use]
 pub fn to_update(requests: &Requests, owner: &Owner, user: &str) -> Option<Pin> {
     if let Some(own) = requests.of(owner).filter(|_| !owner.is_replaceable()) {
@@ -164,7 +154,6 @@ pub fn to_update(requests: &Requests, owner: &Owner, user: &str) -> Option<Pin> 
     let mut named = requests.clone();
     named.by_owner.retain(|other, _| *other == Owner::SHARED || other.user_name() == Some(user));
     if let Some(named) = named.pin() {
-        keep_minimum(&mut pin, &named);
         pin.options.name = named.options.name;
         pin.options.metadata = named.options.metadata;
     }

@@ -187,7 +187,6 @@ impl MainCluster {
         let (timestamp, can_lower, size) = (pin.timestamp, names_copies(&pin), pin.options.shard_size);
         let update = pin.options.pin_update.take_if(|_| purpose.is_verbatim());
         let is_copied = pin.options.pin_update.is_some();
-        let stored_at = pin.allocations.clone();
         let mut pin = self.checked(owner, pin, existing, self.parts.clock.now().wall).await?;
         if owner.is_user() {
             // It is the size of the content, which an update must not copy from another CID.
@@ -195,12 +194,7 @@ impl MainCluster {
         }
         match (purpose, existing) {
             _ if purpose.is_verbatim() => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
-            (Purpose::Upload, Some(earlier)) => {
-                if !can_lower && requests::keep_minimum(&mut pin, earlier) {
-                    pin.allocations = stored_at;
-                }
-                requests::extend(&mut pin, earlier, can_lower);
-            }
+            (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
             (Purpose::Successor(old), _) if old != pin.cid => {
                 // An update has done that, unless its client has named an expiry.
                 existing.into_iter().filter(|_| !is_copied).for_each(|replaced| requests::outlive(&mut pin, replaced));

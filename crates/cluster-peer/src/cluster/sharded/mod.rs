@@ -71,9 +71,6 @@ impl MainCluster {
         let mut pin = sharded::root(asked.cid, list, &asked.options);
         pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
         if let Some((uploader, earlier)) = order.uploader.as_ref().zip(existing.as_ref()) {
-            if !requests::names_copies(asked) {
-                requests::keep_minimum(&mut pin, earlier);
-            }
             // A root has only the shared request. So an upload by a user cannot lower its copies.
             requests::extend(&mut pin, earlier, *uploader == Owner::SHARED && requests::names_copies(asked));
         }

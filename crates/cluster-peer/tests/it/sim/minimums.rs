@@ -3,7 +3,6 @@
 use super::cluster::{Cluster, cid, copies};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
-use super::uploads::{Uploads, root};
 use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_types::store::{Batch, Datastore as _, Table};
@@ -75,21 +74,5 @@ fn a_request_for_more_copies_than_members_is_refused() {
 
         assert!(matches!(pin(copies(3)), Err(ClusterError::Allocation(_))));
         assert!(pin(copies(2)).is_ok());
-    }
-}
-
-#[test]
-fn an_upload_with_the_default_of_every_peer_keeps_it() {
-    for shard_size in [0, 250] {
-        let cluster = Cluster::of(3, &setup(-1, -1));
-        let upload = |options: PinOptions| {
-            let adder = cluster.peers[0].adder();
-            let options = PinOptions { shard_size, ..options };
-            cluster.ask(0, |_| async move { Uploads::default().add(adder, 1, options, true).await }).expect("added");
-            let pin = cluster.ask(0, |c| async move { c.pin_get(&root(1)).await }).expect("pinned");
-            pin.options.replication_factor_min
-        };
-
-        assert_eq!([copies(2), PinOptions::default(), copies(-1)].map(upload), [2, 2, -1]);
     }
 }
