@@ -4,13 +4,21 @@
 use super::MainCluster;
 use super::readiness::ANSWER_MAX;
 use cluster_component::component::Leadership;
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_types::{Multiaddr, PeerId};
+use futures::future::join_all;
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
 
 impl MainCluster {
+    /// Asks all members. Returns those that have not answered.
+    pub(super) async fn learn_members(&self) -> Result<Vec<PeerId>, ClusterError> {
+        let ask = async |peer| (!self.learn_members_of(peer).await).then_some(peer);
+        Ok(join_all(self.roster.voters().await?.into_iter().map(ask)).await.into_iter().flatten().collect())
+    }
+
     /// Adopts the members of a peer if it has met any that this one has not. Returns false if that is not known.
     pub(super) async fn learn_members_of(&self, peer: PeerId) -> bool {
         let me = self.parts.rpc.me();

@@ -51,6 +51,7 @@ impl MainCluster {
     /// Fails if a member does not list it. A Go peer cannot, and can also have a pin of these blocks in an open batch.
     pub(super) async fn trash_of_members(&self, purged: Vec<Cid>) -> Result<Sparing, ClusterError> {
         let mut sparing = Sparing { purged, ..Sparing::default() };
+        let silent = self.learn_members().await?;
         let mut members = self.roster.voters().await?;
         members.insert(self.parts.rpc.me());
         for member in members {
@@ -58,7 +59,7 @@ impl MainCluster {
             loop {
                 let page = match in_time(&*self.parts.clock, CALL_TIMEOUT, pages.next()).await {
                     Some(Some(Ok(page))) => page,
-                    Some(None) => break,
+                    Some(None) if !silent.contains(&member) => break,
                     _ => {
                         return Err(ClusterError::Invalid(format!(
                             "nothing was deleted, because {} does not list its trash and its latest pins, which can need these blocks: start \

@@ -48,6 +48,7 @@ impl Takedown for MainCluster {
         self.pin_log.check_writable()?;
         // Both before the unpin, after which the lists of shards can be gone, and nothing can be allocated to an absent follower.
         let mut parts = Parts::from_iter(self.purged_parts(cid).await?);
+        self.learn_members().await?;
         let peers = &self.all_members().await? | &self.roster.missing().await?;
         for cid in both_versions(cid) {
             match self.log_unpin(&cid).await {
