@@ -623,10 +623,14 @@ impl<M: Memory> History<M> {
         self.change(vec![edit(key_at(&self.place, kind.name()), error)]).await
     }
 
-    /// The next check replaces this by its verdict.
+    /// The next check replaces this by its verdict. A place without backups can be the latest one at another address, and is
+    /// forgotten when the location returns there.
     pub(crate) async fn await_check(&self, damage: &str) -> Result<()> {
         let problem = format!("the backups have damage: {damage} (run `ipfs-cluster-ctl backup verify`)");
-        self.set_failure(Kind::Check, Some(problem)).await
+        let remembered = self.read().await?;
+        let original = remembered.latest_place().filter(|_| remembered.last_made(&self.place).is_none());
+        let places = [self.place.clone()].into_iter().chain(original.filter(|place| !self.is_own(place)));
+        self.change(places.map(|place| edit(key_at(&place, Kind::Check.name()), Some(&problem))).collect()).await
     }
 
     pub(crate) async fn set_plan(&self, place: &str, plan: Option<Plan>) -> Result<()> {

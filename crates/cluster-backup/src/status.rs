@@ -15,6 +15,8 @@ pub(crate) const INHERITED: StoredValue<Inherited> = StoredValue::new(Table::Pee
 /// How often an operator should verify a location that the schedule does not check.
 const CHECKED_BY_HAND_EVERY: Duration = Duration::from_secs(30 * 24 * 3600);
 
+const ELSEWHERE: &str = "This is about the backups at another address: run the command there, or `backup create` here";
+
 /// What a peer has remembered of its backups of version 1.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -76,7 +78,9 @@ pub(crate) fn problems(remembered: &Remembered, own: &[String], now: Timestamp) 
             Some(_) if remembered.plan(place).is_none() => BTreeSet::new(),
             _ => damaged(remembered, place, place),
         };
-        problems_at(remembered, place, &damaged, now)
+        let is_elsewhere = own.iter().skip(1).any(|it| it == place) && own[0] != place;
+        let located = move |text| if is_elsewhere { format!("{text}. {ELSEWHERE}") } else { text };
+        Vec::from_iter(problems_at(remembered, place, &damaged, now).into_iter().map(located))
     };
     restore.into_iter().chain(places.into_iter().flat_map(problems)).collect()
 }

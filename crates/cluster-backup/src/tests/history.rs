@@ -345,6 +345,16 @@ async fn a_folder_keeps_its_problems_when_it_becomes_a_setting_and_when_that_end
 }
 
 #[tokio::test(start_paused = true)]
+async fn damage_that_is_met_at_an_address_without_backups_counts_at_the_one_that_has_them() {
+    let world = World::with(&[1]);
+    world.create(1).await.unwrap();
+
+    History { place: "other".into(), ..world.history() }.await_check("a list is missing").await.unwrap();
+
+    assert!(matches!(&world.problems().await[..], [only] if only.contains("a list is missing")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_takeover_that_has_written_nothing_makes_no_second_owner() {
     let archive = World::with(&[1]);
     archive.create(1).await.unwrap();
