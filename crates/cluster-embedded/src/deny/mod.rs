@@ -7,7 +7,7 @@ pub(crate) mod shared;
 
 use crate::node::Node;
 use cluster_component::errors::ConnectorError;
-use cluster_component::ports::sleep;
+use cluster_component::ports::{Clock, sleep};
 use cluster_types::IpfsPath;
 use cluster_types::explain::BLOCKED;
 use parking_lot::{Mutex, RwLock};
@@ -156,6 +156,16 @@ impl Denylists {
 
     pub(crate) fn allows(&self, cid: &cid::Cid) -> bool {
         self.check(cid).is_ok()
+    }
+
+    /// Returns some time after a rule has begun to deny a block.
+    pub(crate) async fn until_denied(&self, cid: &cid::Cid, clock: &dyn Clock) {
+        loop {
+            sleep(clock, LOOKED_EVERY).await;
+            if !self.allows(cid) {
+                return;
+            }
+        }
     }
 
     /// Fails if the path with these names below a CID is denied.

@@ -43,7 +43,7 @@ pub(super) struct Singles {
 
 pub(super) struct Arrival {
     pub(super) cid: Cid,
-    /// `None`: another caller has stored the block.
+    /// `None`: another caller has stored the block, or it is denied now.
     data: Option<Bytes>,
     /// The member that sent it.
     pub(super) sender: Option<PeerId>,
@@ -103,6 +103,8 @@ impl Singles {
                 let (data, sender) = tokio::select! {
                     biased;
                     () = async { if !is_stored { coming.await } } => (None, None),
+                    // No member sends it then.
+                    () = node.own.denied.until_denied(&cid, clock), if matches!(purpose, Purpose::Pin) => (None, None),
                     came = in_time(clock, timeout, node.sources.get(&wanted, top, purpose, clock)) => {
                         came.map(|(block, sender)| (Some(block.data), sender)).ok_or(Late(cid))?
                     }

@@ -32,6 +32,8 @@ const LISTED_WITHIN: Duration = Duration::from_secs(60);
 const NOT_LISTED: &str = "its IPFS daemon does not list its pins, and can have some that the pinset lacks: see `ipfs pin ls` \
                           there, and run `ipfs-cluster-ctl verify` for the others, before you delete its data";
 
+const DENIED: &str = " (a denylist of this peer has the example, so only a member with the same rule can take it: see `ipfs-cluster-ctl health`)";
+
 const UNRECORDED: &str = "its IPFS daemon has pins that are allocated to other peers, which must confirm their copies";
 
 impl Drainer<'_> {
@@ -175,6 +177,8 @@ impl Drainer<'_> {
             waiting: [waiting, surplus.waiting, shared.waiting].concat(),
             ..Measured::default()
         };
+        let is_denied = |it: &&mut Waiting| it.pins > 0 && self.parts.connector.check_allowed(&it.example).is_err();
+        measured.waiting.iter_mut().filter(is_denied).for_each(|waiting| waiting.reason += DENIED);
         if machine.needs_kept(now, &measured) {
             let mut kept = self.host.kept_only_here().await?;
             // Only now is the pinset known to be here. A daemon that is down must not hold up the drain.

@@ -137,6 +137,30 @@ fn proc_a_drain_moves_denied_content_which_stays_denied() {
 }
 
 #[test]
+fn proc_a_drain_says_that_only_its_peer_denies_a_pin() {
+    let (places, peers) = cluster(&[&service, &service], |_| {});
+    let cid = add_at(&peers[0], &places[..1], b"content");
+    let lists = places[0].path().join("denylists");
+    std::fs::create_dir_all(&lists).expect("made");
+    std::fs::write(lists.join("own.deny"), format!("/ipfs/{cid}\n")).expect("written");
+    until(&peers[0], &["explain", &cid], |text| text.contains("is blocked"));
+
+    until(&peers[0], &["peers", "drain", &places[0].id], |text| text.contains("only a member with the same rule"));
+}
+
+#[test]
+fn proc_a_rule_ends_a_fetch_that_has_begun() {
+    let (_places, peers) = cluster(&[&service, &service], |_| {});
+    let cid = crate::pins::cid(1).to_string();
+    assert_eq!(peers[0].ctl(&["pin", "add", &cid]).code, 0);
+    until(&peers[0], &["status", &cid], |status| status.matches("PINNING").count() == 2);
+
+    deny(&peers[0], &["add", &cid]);
+
+    until(&peers[0], &["status", &cid], |status| status.matches("is blocked").count() == 2);
+}
+
+#[test]
 fn proc_a_drain_does_not_move_content_that_is_served_to_a_peer_that_denies_it() {
     let (places, mut peers) = cluster(&[&service, &service], |_| {});
     let cid = add_at(&peers[0], &places[..1], b"content");
