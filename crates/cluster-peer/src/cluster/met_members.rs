@@ -19,6 +19,21 @@ impl MainCluster {
         Ok(join_all(self.roster.voters().await?.into_iter().map(ask)).await.into_iter().flatten().collect())
     }
 
+    /// Asks those that have not answered since they were last out of reach.
+    pub(super) async fn learn_members_of_returned(&self) -> Result<(), ClusterError> {
+        let mut reached = &self.roster.quorum().await?.present & &self.parts.network.connected();
+        reached.retain(|peer| !self.parts.rpc.is_silent(peer));
+        let returned = {
+            let mut asked = self.asked_for_members.lock();
+            asked.retain(|peer| reached.contains(peer));
+            &reached - &*asked
+        };
+        let ask = async |peer| self.learn_members_of(peer).await.then_some(peer);
+        let answered = join_all(returned.into_iter().map(ask)).await;
+        self.asked_for_members.lock().extend(answered.into_iter().flatten());
+        Ok(())
+    }
+
     /// Adopts the members of a peer if it has met any that this one has not. Returns false if that is not known.
     pub(super) async fn learn_members_of(&self, peer: PeerId) -> bool {
         let me = self.parts.rpc.me();
