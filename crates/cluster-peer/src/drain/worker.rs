@@ -32,7 +32,7 @@ const LISTED_WITHIN: Duration = Duration::from_secs(60);
 const NOT_LISTED: &str = "its IPFS daemon does not list its pins, and can have some that the pinset lacks: see `ipfs pin ls` \
                           there, and run `ipfs-cluster-ctl verify` for the others, before you delete its data";
 
-const DENIED: &str = " (a denylist of this peer has the example, so only a member with the same rule can take it: see `ipfs-cluster-ctl health`)";
+const DENIED: &str = " (this peer denies the example, so only a member with the same rule can take it: `ipfs-cluster-ctl deny ls` has those of all members)";
 
 const UNRECORDED: &str = "its IPFS daemon has pins that are allocated to other peers, which must confirm their copies";
 
