@@ -184,7 +184,7 @@ impl BackupComponent {
         }
     }
 
-    /// Waits until no job is running. `None`: the configuration is no longer that by which the task was decided.
+    /// Waits until no job is running, and begins the task. `None`: the settings have changed since it was planned.
     pub(crate) async fn begin_in_turn(
         self: Arc<Self>,
         task: Task,

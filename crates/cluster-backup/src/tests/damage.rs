@@ -185,7 +185,6 @@ async fn checks_of_parts_reach_the_oldest_pack_while_the_location_grows() {
     world.change(&names[0], |bytes| *bytes.last_mut().unwrap() ^= 1).await;
 
     for file in (10..).take(names.len() - 1) {
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         world.set(&[1, 2, 3, file]);
         world.create(1).await.unwrap();
         check().await;
