@@ -431,7 +431,7 @@ impl Reports for MainCluster {
 
     async fn diagnosis(self: Arc<Self>) -> Result<Diagnosis, ClusterError> {
         self.wait_for_metrics().await?;
-        self.learn_members_of_returned().await?;
+        self.learn_members_of_each(self.reached_members().await?).await;
         self.health.report().await
     }
 

@@ -15,23 +15,20 @@ use std::collections::BTreeSet;
 impl MainCluster {
     /// Asks all members. Returns those that have not answered.
     pub(super) async fn learn_members(&self) -> Result<Vec<PeerId>, ClusterError> {
-        let ask = async |peer| (!self.learn_members_of(peer).await).then_some(peer);
-        Ok(join_all(self.roster.voters().await?.into_iter().map(ask)).await.into_iter().flatten().collect())
+        Ok(Vec::from_iter(self.learn_members_of_each(self.roster.voters().await?).await))
     }
 
-    /// Asks those that have not answered since they were last out of reach.
-    pub(super) async fn learn_members_of_returned(&self) -> Result<(), ClusterError> {
+    /// The members that would answer now.
+    pub(super) async fn reached_members(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         let mut reached = &self.roster.quorum().await?.present & &self.parts.network.connected();
         reached.retain(|peer| !self.parts.rpc.is_silent(peer));
-        let returned = {
-            let mut asked = self.asked_for_members.lock();
-            asked.retain(|peer| reached.contains(peer));
-            &reached - &*asked
-        };
-        let ask = async |peer| self.learn_members_of(peer).await.then_some(peer);
-        let answered = join_all(returned.into_iter().map(ask)).await;
-        self.asked_for_members.lock().extend(answered.into_iter().flatten());
-        Ok(())
+        Ok(reached)
+    }
+
+    /// Asks these members. Returns those that have not answered.
+    pub(super) async fn learn_members_of_each(&self, peers: impl IntoIterator<Item = PeerId>) -> BTreeSet<PeerId> {
+        let ask = async |peer| (!self.learn_members_of(peer).await).then_some(peer);
+        join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Adopts the members of a peer if it has met any that this one has not. Returns false if that is not known.

@@ -184,8 +184,6 @@ pub struct MainCluster {
     contacts: Mutex<Vec<cluster_types::Multiaddr>>,
     /// The peers that this one has joined without a pinset, until they have said whether they lack users.
     unasked: Mutex<BTreeSet<PeerId>>,
-    /// The members that have said whom they have met, since they were last out of reach.
-    asked_for_members: Mutex<BTreeSet<PeerId>>,
     /// The peers whose trust has ended by the word of other members at the start.
     said_removed: SetOnce<Result<BTreeSet<PeerId>, Box<cluster_core::removals::Conflict>>>,
     /// Whether the daemon answered when the last ping was sent.
@@ -290,7 +288,6 @@ impl MainCluster {
             arrival: watch::Sender::new(Arrival::Complete),
             contacts: Mutex::default(),
             unasked: Mutex::default(),
-            asked_for_members: Mutex::default(),
             said_removed: SetOnce::new(),
             purging: tokio::sync::Mutex::default(),
             sparing: Mutex::default(),

@@ -9,6 +9,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_types::PeerId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
 impl MainCluster {
     pub(super) fn start_watching_members(self: &Arc<Self>, tasks: &TaskScope) {
-        let worker = Box::new(MemberWatch(Arc::clone(self)));
+        let worker = Box::new(MemberWatch { cluster: Arc::clone(self), asked: BTreeSet::new() });
         tasks.spawn_worker("cluster-members", &self.parts.clock, Backoff::fixed(WATCHED_EVERY), worker);
     }
 
@@ -61,22 +62,35 @@ impl MainCluster {
 }
 
 /// Stores new members, and finishes removals.
-struct MemberWatch(Arc<MainCluster>);
+struct MemberWatch {
+    cluster: Arc<MainCluster>,
+    /// The members that have said whom they have met, since they were last out of reach. A verdict or a deletion asks all again.
+    asked: BTreeSet<PeerId>,
+}
+
+impl MemberWatch {
+    async fn ask_returned(&mut self) -> Result<(), ClusterError> {
+        let reached = self.cluster.reached_members().await?;
+        let silent = self.cluster.learn_members_of_each(&reached - &self.asked).await;
+        self.asked = &reached - &silent;
+        Ok(())
+    }
+}
 
 #[async_trait]
 impl Worker for MemberWatch {
     async fn wait(&mut self) {
-        sleep(&*self.0.parts.clock, WATCHED_EVERY).await;
+        sleep(&*self.cluster.parts.clock, WATCHED_EVERY).await;
     }
 
     async fn step(&mut self) -> Result<Step, ClusterError> {
-        let stored = self.0.learn_members_of_returned().await.and(self.0.roster.remember().await);
-        let recorded = self.0.record_noted_removals().await;
-        self.0.finish_removals().await.and(recorded).and(stored).map(|()| Step::Done)
+        let stored = self.ask_returned().await.and(self.cluster.roster.remember().await);
+        let recorded = self.cluster.record_noted_removals().await;
+        self.cluster.finish_removals().await.and(recorded).and(stored).map(|()| Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {
-        if self.0.removals.lock().is_empty() {
+        if self.cluster.removals.lock().is_empty() {
             tracing::debug!(%error, "cannot store the members, retrying");
         } else {
             tracing::warn!(%error, "a removal could not be finished yet");

@@ -170,6 +170,24 @@ fn a_peer_that_starts_first_learns_of_a_member_that_has_joined_and_gone_down_wit
 }
 
 #[test]
+fn health_misses_a_member_that_a_connected_one_has_only_heard_of() {
+    let mut cluster = Cluster::of(3, &setup(-1, -1));
+    (0..2).for_each(|number| cluster.crash(number));
+    cluster.add_peer(setup(-1, -1));
+    cluster.run(60);
+    (2..4).for_each(|number| cluster.crash(number));
+    cluster.net.partition(&[&[cluster.id(0)], &[cluster.id(2)]]);
+
+    for number in 0..3 {
+        cluster.change(number, Peer::start);
+        cluster.run(100);
+    }
+
+    let members = cluster.health_at(0).peers;
+    assert!(members.iter().any(|member| (member.peer, member.state) == (Some(cluster.id(3)), Presence::Missing)));
+}
+
+#[test]
 fn followers_that_have_gone_are_neither_missed_nor_needed_for_a_majority() {
     let follower = Setup { follows: true, ..setup(-1, -1) };
     let mut cluster = Cluster::with(vec![setup(-1, -1), follower.clone(), follower]);
