@@ -21,14 +21,17 @@ impl MainCluster {
         self.pass_barrier().await;
         self.load_settings()?;
         let (list, _) = self.parts.settings.denylist();
-        if adds {
+        let entries = if adds {
             check_size(entries, &list)?;
             self.parts.connector.check_denylist(entries).map_err(|error| ClusterError::Invalid(error.to_string()))?;
-        } else if let Some(unknown) = entries.without(&list).entries().next() {
-            return Err(ClusterError::Invalid(format!(
-                "the denylist has no entry {unknown:?}: see `ipfs-cluster-ctl deny ls`, and use --subscribe for a URL"
-            )));
-        }
+            entries.clone()
+        } else {
+            list.matching(entries).map_err(|unknown| {
+                ClusterError::Invalid(format!(
+                    "the denylist has no entry {unknown:?}: see `ipfs-cluster-ctl deny ls`, and use --subscribe for a URL"
+                ))
+            })?
+        };
         let removed = blocking(|| self.state.records(Denylist::REMOVED))?.into_keys();
         let forgotten = removed.skip(ENTRIES_MAX).map(|key| Edit::Record(key, None));
         self.pin_log.log_asked_records(forgotten.chain(entries.edits(adds)).collect()).await?;
