@@ -277,7 +277,8 @@ struct OwnBlocks(Arc<Node>);
 
 impl LocalBlocks for OwnBlocks {
     fn get(&self, cid: &Cid) -> Option<Bytes> {
-        self.0.offered(cid)
+        let stored = self.0.store.get(cid).ok().flatten()?;
+        self.0.own.denied.allows_for_peer(cid).then_some(stored)
     }
 
     fn transfers(&self) -> Option<cluster_component::ports::Serve> {
@@ -556,7 +557,12 @@ impl IpfsConnector for Embedded {
         if self.node.own.denied.allows(&cid) {
             return Ok(None);
         }
+        self.node.own.denied.handed_over(&cid);
         self.node.blocking(move |node| node.store.get(&cid)).await
+    }
+
+    fn withheld(&self) -> Option<ConnectorError> {
+        self.node.own.denied.withheld().map(crate::deny::Denied::with_rule)
     }
 
     fn pinned_content(&self) -> Option<Arc<dyn Content>> {

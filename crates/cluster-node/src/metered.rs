@@ -202,6 +202,10 @@ impl IpfsConnector for Metered {
         self.inner.block_to_hand_over(cid).await
     }
 
+    fn withheld(&self) -> Option<ConnectorError> {
+        self.inner.withheld()
+    }
+
     async fn make_room(&self) -> Result<(), ConnectorError> {
         self.inner.make_room().await
     }

@@ -166,6 +166,12 @@ pub trait IpfsConnector: Component {
         Ok(None)
     }
 
+    /// The denial of the last stored block that a peer has asked for in vain, unless it is allowed or handed over now. This
+    /// must not wait for the disk.
+    fn withheld(&self) -> Option<ConnectorError> {
+        None
+    }
+
     /// Reads the files of pins, if the connector has a faster way than [`block_get`](Self::block_get). As there, a read
     /// waits for peers that are still receiving a block. By default, downloads read block by block.
     fn pinned_content(&self) -> Option<Arc<dyn Content>> {

@@ -42,6 +42,8 @@ pub(crate) struct Denylists {
     shared: Option<Arc<shared::Shared>>,
     /// Why the last look at the lists of each size has failed.
     failures: Mutex<[Option<String>; 2]>,
+    /// The last denied block that a peer of the cluster has asked for. One that denies it too does not ask.
+    withheld: Mutex<Option<cid::Cid>>,
 }
 
 /// Each size is watched separately, so that no small list waits while a large one is read.
@@ -156,6 +158,20 @@ impl Denylists {
 
     pub(crate) fn allows(&self, cid: &cid::Cid) -> bool {
         self.check(cid).is_ok()
+    }
+
+    /// The same for a stored block that a peer of the cluster asks for. A denial is noted.
+    pub(crate) fn allows_for_peer(&self, cid: &cid::Cid) -> bool {
+        self.check(cid).inspect_err(|_| *self.withheld.lock() = Some(*cid)).is_ok()
+    }
+
+    pub(crate) fn handed_over(&self, cid: &cid::Cid) {
+        self.withheld.lock().take_if(|withheld| withheld == cid);
+    }
+
+    pub(crate) fn withheld(&self) -> Option<Denied> {
+        let cid = (*self.withheld.lock())?;
+        self.check(&cid).err()
     }
 
     /// Returns some time after a rule has begun to deny a block.

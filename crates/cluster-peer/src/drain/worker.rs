@@ -32,7 +32,8 @@ const LISTED_WITHIN: Duration = Duration::from_secs(60);
 const NOT_LISTED: &str = "its IPFS daemon does not list its pins, and can have some that the pinset lacks: see `ipfs pin ls` \
                           there, and run `ipfs-cluster-ctl verify` for the others, before you delete its data";
 
-const DENIED: &str = " (this peer denies the example, so only a member with the same rule can take it: `ipfs-cluster-ctl deny ls` has those of all members)";
+const WITHHELD: &str =
+    "it moves only to a member with the same rule, which `ipfs-cluster-ctl deny add` gives to all embedded nodes";
 
 const UNRECORDED: &str = "its IPFS daemon has pins that are allocated to other peers, which must confirm their copies";
 
@@ -177,8 +178,10 @@ impl Drainer<'_> {
             waiting: [waiting, surplus.waiting, shared.waiting].concat(),
             ..Measured::default()
         };
-        let is_denied = |it: &&mut Waiting| it.pins > 0 && self.parts.connector.check_allowed(&it.example).is_err();
-        measured.waiting.iter_mut().filter(is_denied).for_each(|waiting| waiting.reason += DENIED);
+        if let Some(denied) = self.parts.connector.withheld().filter(|_| !measured.waiting.is_empty()) {
+            let reason = format!("another peer asks for a block that this one denies: {denied}; {WITHHELD}");
+            measured.waiting.insert(0, Waiting::without_pins(reason));
+        }
         if machine.needs_kept(now, &measured) {
             let mut kept = self.host.kept_only_here().await?;
             // Only now is the pinset known to be here. A daemon that is down must not hold up the drain.

@@ -52,7 +52,8 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
     deny(&peers[0], &["add", &cid]);
 
     assert_eq!([status(&peers[1], &cid), peers[1].ctl(&["deny", "ls"]).stdout], ["410".to_owned(), format!("{cid}\n")]);
-    deny(&peers[1], &["rm", &cid]);
+    deny(&peers[0], &["add", &format!("/ipfs/{cid} # again")]);
+    deny(&peers[1], &["rm", &format!("ipfs://{cid}")]);
     assert_eq!(status(&peers[0], &cid), "200");
 }
 
@@ -137,15 +138,18 @@ fn proc_a_drain_moves_denied_content_which_stays_denied() {
 }
 
 #[test]
-fn proc_a_drain_says_that_only_its_peer_denies_a_pin() {
+fn proc_a_drain_names_the_rule_that_only_its_peer_has_for_a_block_below_a_root() {
     let (places, peers) = cluster(&[&service, &service], |_| {});
-    let cid = add_at(&peers[0], &places[..1], b"content");
+    let content = tree::bytes(1, 600_000);
+    add_at(&peers[0], &places[..1], &content);
+    let leaf = add_at(&peers[0], &places[..1], &content[..256 << 10]);
+    assert_eq!(peers[0].ctl(&["pin", "rm", &leaf]).code, 0);
     let lists = places[0].path().join("denylists");
     std::fs::create_dir_all(&lists).expect("made");
-    std::fs::write(lists.join("own.deny"), format!("/ipfs/{cid}\n")).expect("written");
-    until(&peers[0], &["explain", &cid], |text| text.contains("is blocked"));
+    std::fs::write(lists.join("own.deny"), format!("/ipfs/{leaf}\n")).expect("written");
+    until(&peers[0], &["explain", &leaf], |text| text.contains("is blocked"));
 
-    until(&peers[0], &["peers", "drain", &places[0].id], |text| text.contains("only a member with the same rule"));
+    until(&peers[0], &["peers", "drain", &places[0].id], |text| text.contains("line 1 of the denylist own.deny"));
 }
 
 #[test]
