@@ -36,7 +36,7 @@ pub fn parse_boolean(text: &str) -> Option<bool> {
     }
 }
 
-pub(crate) fn unescape(text: &str) -> Option<String> {
+fn unescape(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {

@@ -198,9 +198,8 @@ impl Denylists {
     /// Fails if a path is denied, without resolving it.
     pub(crate) fn check_path(&self, path: &IpfsPath) -> Result<(), Denied> {
         let verdict = |rules: &Rules| {
-            let name = || Root::named(path.segments().nth(1).unwrap_or_default());
             let names: Vec<&str> = path.segments().skip(2).collect();
-            rules.of_path(&path.root().map_or_else(name, |root| Root::Content(*root)), &names.join("/"))
+            rules.of_path(&Root::of(path), &names.join("/"))
         };
         self.decide(verdict, || path.to_string())
     }

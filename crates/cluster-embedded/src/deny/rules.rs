@@ -1,5 +1,5 @@
 //! One list in the [compact denylist format](https://specs.ipfs.tech/compact-denylist-format/). The last rule that matches
-//! decides. Where the specification and Kubo read a rule differently, both readings count.
+//! decides.
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -8,9 +8,10 @@ use cid::Cid;
 use cid::multibase::Base;
 use cid::multihash::Multihash;
 use cluster_component::text::{utf8_or_windows, utf8_reader};
+pub(super) use cluster_types::denylist::rule::Root;
+use cluster_types::denylist::rule::{Rule, Subject};
 use cluster_types::{IpfsPath, peer_id};
 use dag::hash::{HashFunction, Naming};
-use percent_encoding::percent_decode_str;
 use std::collections::HashMap;
 use std::io::{self, Read};
 
@@ -22,16 +23,6 @@ const HASHED_DEPTH_MAX: usize = 64;
 
 /// So many bytes of a double hash are kept.
 const DIGEST_BYTES: usize = 16;
-
-/// What a path begins with.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Root {
-    Content(Cid),
-    /// An IPNS name.
-    Key(Multihash<64>),
-    /// In lower case.
-    Domain(String),
-}
 
 /// The rule that matches. A later one is greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,82 +59,39 @@ impl PathRule {
     }
 }
 
-impl Root {
-    /// The root of a path that begins with `/ipns/`.
-    pub(super) fn named(name: &str) -> Self {
-        let hash = peer_id::parse(name).map(|id| *id.as_ref()).ok().or_else(|| Some(*name.parse::<Cid>().ok()?.hash()));
-        hash.map_or_else(|| Self::Domain(name.trim_end_matches('.').to_ascii_lowercase()), Self::Key)
-    }
-
-    /// The codec and the version of a CID do not count.
-    fn key(&self) -> Vec<u8> {
-        match self {
-            Self::Content(cid) => [b"c", &cid.hash().to_bytes()[..]].concat(),
-            Self::Key(hash) => [b"k", &hash.to_bytes()[..]].concat(),
-            Self::Domain(domain) => [b"d", domain.as_bytes()].concat(),
+/// The texts whose hashes stand for a path. The older form has a whole CID, and anybody can request the same block
+/// with another codec, so the usual ones are tried too.
+fn hashed_texts(root: &Root, names: &str) -> Vec<String> {
+    let older = |codec, hash: &Multihash<64>| format!("{}/{names}", Cid::new_v1(codec, *hash));
+    let newer = |root: String| if names.is_empty() { root } else { format!("{root}/{names}") };
+    let base58 = |hash: &Multihash<64>| newer(Base::Base58Btc.encode(hash.to_bytes()));
+    match root {
+        Root::Content(cid) => {
+            let usual = [dag::DAG_PB, dag::RAW, dag::links::DAG_CBOR].into_iter().filter(|codec| *codec != cid.codec());
+            usual.chain([cid.codec()]).map(|codec| older(codec, cid.hash())).chain([base58(cid.hash())]).collect()
         }
-    }
-
-    /// The texts whose hashes stand for a path. The older form has a whole CID, and anybody can request the same block
-    /// with another codec, so the usual ones are tried too.
-    fn hashed_texts(&self, names: &str) -> Vec<String> {
-        let older = |codec, hash: &Multihash<64>| format!("{}/{names}", Cid::new_v1(codec, *hash));
-        let newer = |root: String| if names.is_empty() { root } else { format!("{root}/{names}") };
-        let base58 = |hash: &Multihash<64>| newer(Base::Base58Btc.encode(hash.to_bytes()));
-        match self {
-            Self::Content(cid) => {
-                let usual =
-                    [dag::DAG_PB, dag::RAW, dag::links::DAG_CBOR].into_iter().filter(|codec| *codec != cid.codec());
-                usual.chain([cid.codec()]).map(|codec| older(codec, cid.hash())).chain([base58(cid.hash())]).collect()
-            }
-            Self::Key(hash) => vec![older(peer_id::LIBP2P_KEY, hash), base58(hash)],
-            Self::Domain(domain) => vec![format!("{domain}/{names}"), newer(format!("/ipns/{domain}"))],
-        }
-    }
-}
-
-/// What a rule names, unless that is a hash.
-struct Subject {
-    /// `None`: any.
-    root: Option<Root>,
-    /// Percent-encoded.
-    names: String,
-    is_prefix: bool,
-}
-
-impl Subject {
-    fn parse(rule: &str) -> Option<Self> {
-        let (is_prefix, rule) = rule.strip_suffix('*').map_or((false, rule), |rule| (true, rule));
-        let rooted = rule.split_at_checked("/ipfs/".len()).and_then(|(start, rest)| {
-            let start = ["/ipfs/", "/ipld/", "/ipns/"].into_iter().find(|known| known.eq_ignore_ascii_case(start))?;
-            Some(format!("{start}{rest}"))
-        });
-        if rooted.is_none() && rule.starts_with('/') {
-            return Some(Self { root: None, names: rule.to_owned(), is_prefix });
-        }
-        let path = IpfsPath::parse_argument(rooted.as_deref().unwrap_or(rule)).ok()?;
-        let name = || Root::named(path.segments().nth(1).unwrap_or_default());
-        let root = path.root().map_or_else(name, |root| Root::Content(*root));
-        Some(Self { root: Some(root), names: path.segments().skip(2).collect::<Vec<_>>().join("/"), is_prefix })
+        Root::Key(hash) => vec![older(peer_id::LIBP2P_KEY, hash), base58(hash)],
+        Root::Domain(domain) => vec![format!("{domain}/{names}"), newer(format!("/ipns/{domain}"))],
     }
 }
 
 impl Rules {
     /// Whether an exception of this list allows what a denial names. What a hash stands for is not known.
     pub(super) fn allows_subject_of(&self, denial: &str) -> bool {
-        let first = denial.split_whitespace().next().unwrap_or_default();
-        let verdict = if let Some(hash) = first.strip_prefix("//") {
-            parse_hash(hash).ok().and_then(|(function, digest)| {
+        let verdict = |subject: &Subject| match subject {
+            Subject::Hash(hash) => {
+                let (function, digest) = digest_of(hash).ok()?;
                 self.hashed.iter().find(|(known, _)| *known == function)?.1.get(&digest).copied()
-            })
-        } else {
-            Subject::parse(first).and_then(|Subject { root, names, is_prefix }| {
+            }
+            Subject::Path { root, names, is_prefix } => {
                 // No rule has a zero byte or an empty domain, so these stand for any rest and any root.
-                let names = percent_decode_str(&names).decode_utf8_lossy() + if is_prefix { "\0" } else { "" };
-                self.of_path(&root.unwrap_or(Root::Domain(String::new())), &names)
-            })
+                let names = format!("{names}{}", if *is_prefix { "\0" } else { "" });
+                self.of_path(root.as_ref().unwrap_or(&Root::Domain(String::new())), &names)
+            }
         };
-        verdict.is_some_and(|verdict| verdict.allows)
+        let first = denial.split_whitespace().next().unwrap_or_default();
+        let denial = Rule::parse(first).ok().filter(|rule| !rule.allows);
+        denial.iter().flat_map(|rule| &rule.subjects).filter_map(verdict).any(|verdict| verdict.allows)
     }
 
     /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
@@ -161,7 +109,7 @@ impl Rules {
                     Ok(()) => rules.count += 1,
                     Err(reason) => {
                         rules.skipped += 1;
-                        invalid(number, &reason);
+                        invalid(number, reason);
                     }
                 }
             }
@@ -187,7 +135,7 @@ impl Rules {
     }
 
     fn hashed_rules(&self, root: &Root, names: &str) -> Vec<&Verdict> {
-        let texts = if self.hashed.is_empty() { Vec::new() } else { root.hashed_texts(names) };
+        let texts = if self.hashed.is_empty() { Vec::new() } else { hashed_texts(root, names) };
         let rules = self.hashed.iter().flat_map(|(function, digests)| {
             let naming = Naming { version_1: true, hash: *function, inline: None };
             texts.iter().filter_map(move |text| {
@@ -197,29 +145,26 @@ impl Rules {
         rules.collect()
     }
 
-    fn add(&mut self, line: &str, number: u32) -> Result<(), String> {
-        if line.contains('\0') {
-            return Err("it is binary data or UTF-32: save the list as UTF-8".into());
-        }
-        let allowed = line.strip_prefix(['!', '+', '-']);
-        let verdict = Verdict { line: number, allows: allowed.is_some() };
-        let line = allowed.unwrap_or(line);
-        // Hints and comments follow the rule. Other words are probably a path whose spaces were not escaped.
-        let mut words = line.split_whitespace();
-        let first = words.next().unwrap_or_default();
-        let more: Vec<&str> = words.take_while(|word| !word.contains([':', '=', '#'])).collect();
-        if let Some(hash) = first.strip_prefix("//") {
-            return self.add_hash(hash, verdict);
-        }
-        self.add_path(first, verdict)?;
-        if !more.is_empty() {
-            let _were_no_path = self.add_path(&format!("{first} {}", more.join(" ")), verdict);
+    fn add(&mut self, line: &str, number: u32) -> Result<(), &'static str> {
+        let Rule { allows, subjects } = Rule::parse(line)?;
+        let verdict = Verdict { line: number, allows };
+        for subject in subjects {
+            match subject {
+                Subject::Hash(hash) => self.add_hash(&hash, verdict)?,
+                Subject::Path { root, names, is_prefix } => {
+                    let rules = match root {
+                        Some(root) => self.by_root.entry(root.key()).or_insert_with(|| Vec::with_capacity(1)),
+                        None => &mut self.anywhere,
+                    };
+                    rules.push(PathRule { names, is_prefix, verdict });
+                }
+            }
         }
         Ok(())
     }
 
-    fn add_hash(&mut self, text: &str, verdict: Verdict) -> Result<(), String> {
-        let (function, digest) = parse_hash(text)?;
+    fn add_hash(&mut self, hash: &Multihash<64>, verdict: Verdict) -> Result<(), &'static str> {
+        let (function, digest) = digest_of(hash)?;
         let at = self.hashed.iter().position(|(known, _)| *known == function).unwrap_or_else(|| {
             self.hashed.push((function, HashMap::new()));
             self.hashed.len() - 1
@@ -227,33 +172,10 @@ impl Rules {
         self.hashed[at].1.insert(digest, verdict);
         Ok(())
     }
-
-    fn add_path(&mut self, rule: &str, verdict: Verdict) -> Result<(), String> {
-        let Subject { root, names, is_prefix } =
-            Subject::parse(rule).ok_or("expected /ipfs/CID, /ipns/NAME or //HASH")?;
-        let rules = match root {
-            Some(root) => self.by_root.entry(root.key()).or_insert_with(|| Vec::with_capacity(1)),
-            None => &mut self.anywhere,
-        };
-        // Kubo reads a plus as a space.
-        let spaced = names.contains('+').then(|| names.replace('+', " "));
-        for names in spaced.iter().chain([&names]) {
-            let names = percent_decode_str(names).decode_utf8_lossy().trim_matches('/').to_owned();
-            rules.push(PathRule { names, is_prefix, verdict });
-        }
-        Ok(())
-    }
 }
 
-fn parse_hash(text: &str) -> Result<(HashFunction, [u8; DIGEST_BYTES]), &'static str> {
-    let hash = match data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()) {
-        Ok(digest) if digest.len() == 32 => Multihash::wrap(0x12, &digest).ok(),
-        // Decoding base58 takes the square of its length.
-        _ if text.len() > 128 => None,
-        _ => Base::Base58Btc.decode(text).ok().and_then(|bytes| Multihash::from_bytes(&bytes).ok()),
-    };
-    let hash: Multihash<64> = hash.ok_or("expected a multihash in base58, or 64 hexadecimal digits, after //")?;
-    let function = HashFunction::of(&Cid::new_v1(dag::RAW, hash));
+fn digest_of(hash: &Multihash<64>) -> Result<(HashFunction, [u8; DIGEST_BYTES]), &'static str> {
+    let function = HashFunction::of(&Cid::new_v1(dag::RAW, *hash));
     let (function, digest) = function.zip(hash.digest().first_chunk()).ok_or("unsupported hash function")?;
     Ok((function, *digest))
 }

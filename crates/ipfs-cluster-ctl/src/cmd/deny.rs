@@ -29,6 +29,11 @@ pub(super) async fn run(Context { client, encoding, .. }: &Context, command: Den
             "note: a list counts once a peer has downloaded it: `ipfs-cluster-ctl health` reports those that have not"
         );
     }
+    if let Deny::Rm(entries) = &command {
+        for entry in report.list.including(&list_of(entries)) {
+            eprintln!("warning: the entry {entry:?} says the same, among other things, and stays");
+        }
+    }
     eprint!("{}", settings::warnings(&report.unapplied));
     Ok(())
 }

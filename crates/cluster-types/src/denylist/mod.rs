@@ -5,9 +5,12 @@
 //! setting/deny/removed/ENTRY    it was removed, so a saved copy of the list that has it is outdated
 //! ```
 
+pub mod rule;
+
+use crate::Edit;
 use crate::account::Records;
 use crate::settings::MemberValue;
-use crate::{Edit, IpfsPath};
+use rule::Rule;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -75,6 +78,14 @@ impl Denylist {
         Ok(Self { rules, subscriptions: asked.subscriptions.clone() })
     }
 
+    /// Its rules that say all that one of these says, and more. A word after a path can be a comment, or a part of its name.
+    #[must_use]
+    pub fn including(&self, others: &Self) -> Vec<&String> {
+        let others = Vec::from_iter(others.rules.iter().flat_map(|entry| Rule::parse(entry)));
+        let is_wider = |rule: Rule| rule.subjects.len() > 1 && others.iter().any(|other| rule.includes(other));
+        self.rules.iter().filter(|entry| Rule::parse(entry).is_ok_and(is_wider)).collect()
+    }
+
     /// Its entries that these records neither have nor know as removed.
     #[must_use]
     pub fn unknown_to(&self, records: &Records) -> Self {
@@ -100,19 +111,9 @@ impl Denylist {
     }
 }
 
-/// A rule without its hints and its comment, with one spelling for its sign, its root and its escapes.
-fn meaning(rule: &str) -> String {
-    let (sign, rule) = rule.strip_prefix(['!', '+', '-']).map_or(("", rule), |rule| ("!", rule));
-    let words =
-        rule.split_whitespace().enumerate().take_while(|(at, word)| *at == 0 || !word.contains([':', '=', '#']));
-    let rule = Vec::from_iter(words.map(|(_, word)| word)).join(" ");
-    let (rule, star) = rule.strip_suffix('*').map_or((rule.as_str(), ""), |rule| (rule, "*"));
-    let Ok(path) = IpfsPath::parse_argument(rule) else { return format!("{sign}{rule}{star}") };
-    let name = || path.segments().nth(1).unwrap_or_default().to_owned();
-    let root = path.root().map_or_else(name, |cid| bs58::encode(cid.hash().to_bytes()).into_string());
-    let names = Vec::from_iter(path.segments().skip(2)).join("/");
-    let names = crate::pin_query::unescape(&names).unwrap_or(names);
-    format!("{sign}/{}/{root}/{names}{star}", if path.root().is_some() { "ipfs" } else { "ipns" })
+/// An earlier version can have accepted an entry that is no rule.
+fn meaning(entry: &str) -> Result<Rule, String> {
+    Rule::parse(entry).map_err(|_| entry.to_owned())
 }
 
 #[cfg(test)]
@@ -124,14 +125,30 @@ mod tests {
         let v0 = "QmbWqxBEKC3P8tqsKc98xmWNzrzDtRLMiMPL8wBuTGsMnR";
         let v1 = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";
         let list = |rules: &[String]| Denylist { rules: rules.iter().cloned().collect(), ..Denylist::default() };
-        let roots = [v0.to_owned(), format!("/ipfs/{v1}/ # why"), format!("/ipld/{v1} reason=law")];
-        let files = [format!("/ipfs/{v0}/a b"), format!("{v1}/a%20b")];
-        let others = [format!("!{v0}"), format!("{v0}/*"), format!("{v0}/a c"), format!("/ipns/{v0}"), "/a".into()];
-        let all = list(&[&roots[..], &files, &others].concat());
+        let hex = "ab".repeat(32);
+        let groups = [
+            vec![
+                v0.to_owned(),
+                format!("/ipfs/{v1}/ # why"),
+                format!("/ipld/{v1} by=law"),
+                format!("/IPFS/{v0} court order"),
+            ],
+            vec![format!("!{v0}"), format!("+/ipfs/{v1} appeal granted")],
+            vec![format!("{v0}/a*"), format!("ipfs://{v1}/%61*")],
+            vec!["/x".into(), "/x/".into()],
+            vec!["/ipns/example.invalid".into(), "/ipns/Example.invalid.".into()],
+            vec![format!("//{hex}"), format!("//{}", hex.to_uppercase())],
+            vec![format!("{v0}/a%2A")],
+            vec![format!("{v0}/a b")],
+            vec![format!("{v0}/a c")],
+            vec![format!("/ipns/{v0}")],
+        ];
+        let all = list(&groups.concat());
 
-        assert_eq!(all.matching(&list(&[format!("ipfs://{v1}")])), Ok(list(&roots)));
-        assert_eq!(all.matching(&list(&files[..1])), Ok(list(&files)));
-        others.chunks(1).for_each(|other| assert_eq!(all.matching(&list(other)), Ok(list(other))));
+        for group in &groups {
+            group.chunks(1).for_each(|one| assert_eq!(all.matching(&list(one)), Ok(list(group))));
+        }
         assert_eq!(all.matching(&list(&[v0.into(), "/b".into()])), Err(&"/b".to_owned()));
+        assert_eq!(all.including(&list(&[format!("{v1}/a%20b")])), [&groups[7][0]]);
     }
 }
