@@ -46,11 +46,13 @@ async fn read_report(api: &RestApi) -> Result<SpaceReport, RpcError> {
     let mut at: BTreeMap<PeerId, Pinned> = members.into_iter().map(|peer| (peer, Pinned::default())).collect();
     let mut report = add_pins(api, &mut at).await?;
     let pings = api.rpc.call::<PeerMonitor::LatestMetrics>(Target::Local, "ping".into()).await?;
+    let met = BTreeMap::from_iter(api.rpc.call::<Cluster::MetMembers>(Target::Local, ()).await?);
     let ask = async |(peer, pinned)| {
         let ping = pings.iter().find(|ping| ping.peer == peer).and_then(|ping| serde_json::from_str(&ping.value).ok());
         let stat = in_time(&*api.clock, LATENCY_MAX, api.rpc.call::<IPFSConnector::RepoStat>(Target::Peer(peer), ()));
         let stat = stat.await.and_then(Result::ok);
-        PeerSpace::new(peer, ping.map(|ping: PingValue| ping.peer_name).unwrap_or_default(), stat, pinned)
+        let name = ping.map(|ping: PingValue| ping.peer_name).or_else(|| met.get(&peer).cloned());
+        PeerSpace::new(peer, name.unwrap_or_default(), stat, pinned)
     };
     report.peers = join_all(at.into_iter().map(ask)).await;
     Ok(report)
