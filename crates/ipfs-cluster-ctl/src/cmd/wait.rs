@@ -6,7 +6,8 @@ use crate::cli::Wait;
 use crate::failure::Failure;
 use crate::format::{Progress, Show, human};
 use cluster_client::{Client, ClientError, WaitError, WaitFor};
-use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus, copies};
+use cluster_types::copies::{self, Counting, PeerCopy};
+use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus};
 use futures::TryStreamExt;
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,7 @@ impl Limit {
     /// Takes the status with which a wait has ended.
     async fn check(self, client: &Client, info: &GlobalPinInfo) -> Result<(), WaitError> {
         let (Self::Minimum(minimum @ 2..), Some(cid)) = (self, info.cid) else { return Ok(()) };
-        let pinned = info.peer_map.values().filter(|at| at.status == TrackerStatus::PINNED).count();
+        let pinned = copies::count(&PeerCopy::all(info), Counting::Staying);
         let is_for_all = info.allocations.iter().flatten().next().is_none();
         if !is_for_all && pinned >= copies::needed(minimum) {
             return Ok(());
