@@ -235,7 +235,7 @@ async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Resu
         (None, _) if last.answers => {
             eprintln!("{name} has left the cluster: its machine can be switched off");
             eprintln!(
-                "note: keys of IPNS names and the mutable file system of its node do not move: if it has any, keep its disk, or a backup of them"
+                "note: keys of IPNS names, the mutable file system of its node and a folder with backups do not move: if it has any, keep its disk, or a copy of them"
             );
         }
         (None, Ok(DrainProgress { answers: true, .. })) => {
