@@ -190,16 +190,8 @@ impl CatchingUp {
             Ok(left)
         })
     }
-}
 
-#[async_trait]
-impl Worker for CatchingUp {
-    async fn wait(&mut self) {
-        self.unmeasured.wait(&*self.cluster.parts.clock, Some(self.next_pass.saturating_sub(self.now()))).await;
-    }
-
-    async fn step(&mut self) -> Result<Step, ClusterError> {
-        self.cluster.planner.fill_minimums().await?;
+    async fn record_sizes(&mut self) -> Result<Step, ClusterError> {
         let since = blocking(|| self.cluster.state.record(complete::SINCE))?;
         let Some(since) = since.filter(|_| self.cluster.can_record()) else {
             self.next_pass = self.next_pass.max(self.now() + TRIED_EVERY);
@@ -214,6 +206,19 @@ impl Worker for CatchingUp {
             self.next_pass = self.now() + self.cluster.config.state_sync_interval.get().max(reading * PAUSE_PER_PASS);
         }
         Ok(Step::Done)
+    }
+}
+
+#[async_trait]
+impl Worker for CatchingUp {
+    async fn wait(&mut self) {
+        self.unmeasured.wait(&*self.cluster.parts.clock, Some(self.next_pass.saturating_sub(self.now()))).await;
+    }
+
+    async fn step(&mut self) -> Result<Step, ClusterError> {
+        let filled = self.cluster.planner.fill_minimums().await;
+        let step = self.record_sizes().await?;
+        filled.map(|()| step)
     }
 
     fn log(&self, error: &ClusterError) {
