@@ -33,6 +33,7 @@ pub mod ipfs;
 pub mod job;
 pub mod json;
 pub mod metric;
+pub mod minimum;
 pub mod msgpack;
 pub mod name_filter;
 pub mod network;

@@ -134,6 +134,9 @@ impl PinChange {
                 Some(named) if min > max || (min == -1) != (max == -1) => (named, named),
                 _ => (min, max),
             };
+        if self.replication_min.or(self.replication_max).is_some() {
+            options.keep_minimum(1);
+        }
         options.expire_at = self.expire_at.unwrap_or(options.expire_at);
     }
 }

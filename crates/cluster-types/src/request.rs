@@ -292,8 +292,15 @@ impl Requests {
     /// The highest minimum of copies. The [pin](Self::pin) does not show it if another request is for every peer.
     #[must_use]
     pub fn copies_needed(&self) -> usize {
-        let minimums = self.by_owner.values().map(|request| request.options.replication_factor_min);
-        crate::copies::needed(minimums.max().unwrap_or(0))
+        self.by_owner.values().map(|request| request.options.copies_needed()).max().unwrap_or(1)
+    }
+
+    /// One request that satisfies all: the [pin](Self::pin), with that minimum.
+    #[must_use]
+    pub fn merged(&self) -> Option<Pin> {
+        let mut pin = self.pin()?;
+        pin.options.keep_minimum(self.copies_needed());
+        Some(pin)
     }
 
     fn add_origins(&self, pin: &mut Pin) {

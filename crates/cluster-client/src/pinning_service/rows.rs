@@ -90,12 +90,14 @@ fn metadata(pin: &Fields<'_>) -> (BTreeMap<String, String>, Option<&'static str>
         let is_empty = ["", "[]"].contains(&text(pin, "meta").as_str());
         return (BTreeMap::new(), (!is_empty).then_some("its metadata is invalid, and was left out"));
     };
-    // With these keys, the cluster would follow a name that the service has chosen, and later remove the pin.
-    let is_reserved = |key: &str| key.starts_with(follow::KEY_PREFIX) || key == follow::KEY_PINNED_BEFORE;
+    // With these keys, the cluster would follow a name that the service has chosen, and later remove the pin, or take its copies from the service.
+    let is_reserved = |key: &str| {
+        key.starts_with(follow::KEY_PREFIX) || [follow::KEY_PINNED_BEFORE, cluster_types::minimum::KEY].contains(&key)
+    };
     let kept = meta.keys().filter(|key| !key.is_empty() && !is_reserved(key));
     let kept: BTreeMap<_, _> = kept.map(|key| (key.clone(), text(&meta, key))).collect();
-    let warning =
-        (kept.len() < meta.len()).then_some("metadata with an empty key or for following a name was left out");
+    let warning = (kept.len() < meta.len())
+        .then_some("metadata with an empty key, or with one that the cluster uses itself, was left out");
     (kept, warning)
 }
 

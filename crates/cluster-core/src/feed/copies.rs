@@ -38,8 +38,8 @@ impl Watch {
         !self.is_settled() || self.losses > 0 || self.failures > 0
     }
 
-    /// Takes the reports of the present peers that should hold the pin, and returns the events.
-    pub fn update(&mut self, pin: &Pin, reports: &[PeerCopy]) -> Vec<Entry> {
+    /// Takes the reports of the present peers that should hold the pin, and the copies that its requests need. Returns the events.
+    pub fn update(&mut self, pin: &Pin, minimum: usize, reports: &[PeerCopy]) -> Vec<Entry> {
         let version = short_hash(&[&pin.to_proto()]);
         if version != self.version {
             *self = Self { version, is_failed: self.is_failed, ..Self::default() };
@@ -48,10 +48,9 @@ impl Watch {
         let holds = |copy: &PeerCopy| copy.state.counts(Counting::Staying);
         let is_excused = |copy: &PeerCopy| !copy.state.is_answer() || pin.is_everywhere() && copy.state.is_optional();
         let is_complete = copies > 0 && reports.iter().all(|copy| holds(copy) || is_excused(copy));
-        // A pin of every member is replicated when all have it, and stays so while one has it.
-        let minimum = copies::needed(pin.options.replication_factor_min);
         // A holder can be ahead of this peer. Its copy is no loss.
         let ahead = reports.iter().filter(|copy| copy.state == CopyState::Outdated).count();
+        // A pin of every member is replicated when all have it, and stays so while its minimum has it.
         let is_replicated = match self.is_replicated {
             true => copies + ahead >= minimum,
             false => copies >= minimum && (is_complete || !pin.is_everywhere()),
@@ -127,7 +126,7 @@ mod tests {
         let round = |(number, word): (usize, &str)| {
             watch = Watch::from_bytes(&watch.to_bytes()).unwrap();
             let reports: Vec<_> = word.chars().map(report).collect();
-            watch.update(&pin, &reports).into_iter().map(move |entry| (number, entry))
+            watch.update(&pin, copies::needed(minimum), &reports).into_iter().map(move |entry| (number, entry))
         };
         rounds.split(' ').enumerate().flat_map(round).collect()
     }

@@ -63,13 +63,21 @@ impl Hook {
             index::update(old.as_ref(), new.as_ref(), batch);
         }
         let first = self.events.len();
+        let has_minimum = old.iter().chain(&new).any(|pin| pin.is_everywhere() && pin.options.copies_needed() > 1);
         let of_pin = changes::of_pin(sort_key, pins, [old, new]);
+        let requests = || {
+            [before, after].map(|stored| {
+                stored.and_then(|stored| Requests::from_proto(stored, Some(cid)).ok()).unwrap_or_default()
+            })
+        };
         if pins == [before, after] {
+            if has_minimum {
+                let [old, new] = requests();
+                minimums::update(&old, &new, batch);
+            }
             self.events.extend(of_pin);
         } else {
-            let [old, new] = [before, after].map(|stored| {
-                stored.and_then(|stored| Requests::from_proto(stored, Some(cid)).ok()).unwrap_or_default()
-            });
+            let [old, new] = requests();
             if head.has_indexes {
                 index::update_users(&old, &new, batch);
             }

@@ -37,7 +37,7 @@ impl Copies {
             |state: &CopyState| *state != CopyState::Refuses && !(pin.is_everywhere() && state.is_optional());
         let mut holders = copies.iter().map(|copy| copy.state).filter(is_holder);
         let is_unfetched = |state| matches!(state, CopyState::Fetching | CopyState::Retrying(_) | CopyState::Failed(_));
-        if copies::count(copies, Counting::Staying) >= copies::needed(pin.options.replication_factor_min)
+        if copies::count(copies, Counting::Staying) >= pin.options.copies_needed()
             && (!pin.is_everywhere() || holders.clone().all(|state| state.counts(Counting::Staying)))
         {
             return Self::Complete;

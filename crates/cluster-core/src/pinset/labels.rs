@@ -5,7 +5,7 @@
 
 use super::follow::{is_about_following, unfollowed};
 use cluster_types::follow::{Followed, KEY_PREFIX, WORD_LABELS};
-use cluster_types::{Pin, PinOptions};
+use cluster_types::{Pin, PinOptions, minimum};
 use data_encoding::BASE64URL_NOPAD;
 
 /// A pin with the labels that the name has given a version, whatever a client has changed since.
@@ -36,7 +36,7 @@ pub fn remember(request: &mut Pin, before: &Pin) {
 pub fn copy(version: &mut Pin, from: &Pin) {
     let labels = only_labels(from);
     let metadata = version.options.metadata.get_or_insert_default();
-    metadata.retain(|key, _| is_about_following(key));
+    metadata.retain(|key, _| is_about_following(key) || key == minimum::KEY);
     metadata.extend(labels.metadata.into_iter().flatten());
     version.options.name = labels.name;
 }
@@ -64,7 +64,9 @@ pub fn are_same(one: &Pin, other: &Pin) -> bool {
 }
 
 fn only_labels(pin: &Pin) -> PinOptions {
-    let PinOptions { name, metadata, .. } = unfollowed(pin.clone()).options;
+    let mut options = unfollowed(pin.clone()).options;
+    options.keep_minimum(1);
+    let PinOptions { name, metadata, .. } = options;
     PinOptions { name, metadata: metadata.filter(|all| !all.is_empty()), ..PinOptions::default() }
 }
 

@@ -1,4 +1,4 @@
-//! Finds the pins for every peer of which another request asks for a number of copies. Their combined pin cannot say that.
+//! Finds the pins for every peer of which a request needs a number of copies. Their factors cannot say that.
 //!
 //! The rows are hints: a reader checks the requests. The [hook](super::derived) writes them, and [`fill`] adds those of the pins
 //! that have not passed it.

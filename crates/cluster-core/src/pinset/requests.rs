@@ -2,7 +2,7 @@
 
 use super::{Refusal, refuse, sharded};
 use cluster_types::{
-    Cid, Edit, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose, Requests, StateEntry, Timestamp,
+    Cid, Edit, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose, Requests, StateEntry, Timestamp, minimum,
 };
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
     if options.name.is_empty() {
         options.name.clone_from(&earlier.name);
     }
-    for (key, value) in earlier.metadata.iter().flatten() {
+    for (key, value) in earlier.metadata.iter().flatten().filter(|(key, _)| *key != minimum::KEY) {
         options.metadata.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
     }
 }
@@ -32,7 +32,7 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
 pub fn to_extend(requests: &Requests, owner: &Owner, now: Timestamp) -> Option<Pin> {
     let mut living = requests.clone();
     living.by_owner.retain(|other, request| (other == owner || other.is_replaceable()) && !request.is_expired(now));
-    living.of(owner).or_else(|| living.pin().filter(|_| *owner == Owner::SHARED))
+    living.of(owner).or_else(|| living.merged().filter(|_| *owner == Owner::SHARED))
 }
 
 /// What becomes of an owner's request, if a new one for this purpose does not replace it.
@@ -66,8 +66,10 @@ fn raise_copies(request: &mut Pin, other: &Pin) {
     // Without its sign, -1 is the greatest.
     let greater = |own: i32, asked: i32| own.cast_unsigned().max(asked.cast_unsigned()).cast_signed();
     let options = &mut request.options;
+    let needed = options.copies_needed().max(other.options.copies_needed());
     options.replication_factor_min = greater(options.replication_factor_min, min);
     options.replication_factor_max = greater(options.replication_factor_max, max);
+    options.keep_minimum(needed);
 }
 
 /// The new root, if a client pins the CID of sharded content for this purpose. Without copies, a replacement is refused
@@ -157,6 +159,7 @@ pub fn to_update(requests: &Requests, owner: &Owner, user: &str) -> Option<Pin> 
         pin.options.name = named.options.name;
         pin.options.metadata = named.options.metadata;
     }
+    pin.options.keep_minimum(requests.copies_needed());
     Some(pin)
 }
 
@@ -236,8 +239,9 @@ pub fn next_expiry(requests: &Requests) -> Timestamp {
     expiries(requests).map(|(_, at)| at).min().unwrap_or(Timestamp::ZERO)
 }
 
-/// Gives a pin the replication factors of another.
+/// Gives a pin the replication factors of another, and its minimum.
 pub fn copy_factors(pin: &mut Pin, from: &Pin) {
     pin.options.replication_factor_min = from.options.replication_factor_min;
     pin.options.replication_factor_max = from.options.replication_factor_max;
+    pin.options.keep_minimum(from.options.copies_needed());
 }

@@ -87,7 +87,7 @@ impl Terms {
         entry.set(&mut asked.options, path);
         let mut both = Requests::shared(request.clone());
         both.by_owner.insert(Owner::followed(path), asked);
-        *request = both.pin().expect("there are requests");
+        *request = both.merged().expect("there are requests");
         set_entry(request, path, Followed { keep: entry.keep.max(self.keep), ..entry }, remembered);
     }
 

@@ -129,11 +129,13 @@ fn an_extended_request_keeps_the_greater_of_each_factor_and_its_kind() {
     let extended = |own, new| requests::kept(own, &with(new), cluster_types::Purpose::Extend, Timestamp::ZERO);
 
     for (one, other, both) in [((1, 3), (2, 2), (2, 3)), ((-1, -1), (2, 2), (-1, -1))] {
+        let mut both = with(both);
+        both.options.keep_minimum(2);
         for (own, new) in [(one, other), (other, one)] {
             let [mut raised, mut uploaded] = [with(own), with(own)];
             requests::raise(&mut raised, &with(new));
             requests::extend(&mut uploaded, &with(new), false);
-            assert_eq!([extended(with(own), new).unwrap(), raised, uploaded], [both; 3].map(with));
+            assert_eq!([extended(with(own), new).unwrap(), raised, uploaded], std::array::repeat::<_, 3>(both.clone()));
         }
     }
     for (partial, both) in [((0, 0), (1, 2)), ((3, 0), (3, 3)), ((0, 3), (1, 3)), ((0, -1), (-1, -1))] {

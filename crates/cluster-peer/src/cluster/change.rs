@@ -10,6 +10,7 @@ use cluster_component::errors::ClusterError;
 use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{self, labels, requests};
 use cluster_types::follow::KEY_PREFIX;
+use cluster_types::minimum;
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use std::collections::BTreeMap;
@@ -52,6 +53,12 @@ impl MainCluster {
         if change.metadata.keys().any(|key| key.starts_with(KEY_PREFIX)) {
             return Err(ClusterError::Invalid(format!(
                 "the metadata {KEY_PREFIX}… is that of followed names: use `pin add --follow`"
+            )));
+        }
+        if change.metadata.contains_key(minimum::KEY) {
+            return Err(ClusterError::Invalid(format!(
+                "the metadata {} is a minimum of copies: use --replication",
+                minimum::KEY
             )));
         }
         let now = self.parts.clock.now().wall;

@@ -72,7 +72,7 @@ impl MainCluster {
 
     /// Sets the requests of an exported pin, in one change.
     pub(super) async fn log_import(&self, mut imported: Requests, purpose: Purpose) -> Result<(), ClusterError> {
-        let Some(pin) = imported.pin() else { return Ok(()) };
+        let Some(pin) = imported.merged() else { return Ok(()) };
         if imported.is_plain() {
             return self.log_request(&Owner::SHARED, pin, purpose).await.map(drop);
         }

@@ -14,6 +14,7 @@ use cluster_component::tasks::blocking;
 use cluster_component::worker::WorkerRecord;
 use cluster_core::feed::copies::Watch;
 use cluster_core::feed::keys::{CHECKED, WATCHED, number_in};
+use cluster_core::pinset::minimums;
 use cluster_types::event::EventKind;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, PinType, TrackerStatus};
@@ -215,6 +216,9 @@ impl Checks {
         let facts = feed.roster.facts_of_present().await?;
         let up: BTreeSet<PeerId> = facts.up().copied().collect();
         if self.swept_with.as_ref() != Some(&up) {
+            blocking(|| {
+                self.watch_new(minimums::above(&*feed.store, facts.copies_for_all(), WATCHED_MAX / 4)?, &mut batch)
+            })?;
             let lost = Arc::clone(&feed.state).placed(Arc::new(move |placement| facts.is_short(placement)));
             let lost = lost.map(|page| Ok(page?.into_iter().map(|pin| pin.cid).collect())).boxed();
             self.swept_with = self.watch_listed(lost, &mut batch).await?.then_some(up);
@@ -282,9 +286,10 @@ impl Checks {
         let mut entries = Vec::new();
         for pin in pins {
             // If the pin changed meanwhile, the reports are outdated, and it stays due.
-            if self.feed.state.get(&pin.cid)?.as_ref() == Some(&pin) {
+            let requests = self.feed.state.requests(&pin.cid)?;
+            if requests.pin().as_ref() == Some(&pin) {
                 let mut watch = self.stored(&pin.cid)?.unwrap_or_default();
-                entries.extend(watch.update(&pin, reports.of(&pin.cid)));
+                entries.extend(watch.update(&pin, requests.copies_needed(), reports.of(&pin.cid)));
                 self.keep(pin.cid, Some(watch), &mut batch)?;
             }
         }

@@ -55,7 +55,7 @@ impl MainCluster {
     }
 
     async fn decide_sharded(&self, order: &ShardedOrder, before: Requests) -> Result<Change<Root>, ClusterError> {
-        let existing = before.pin();
+        let existing = before.merged();
         let asked = &order.root;
         let list = asked.reference.ok_or_else(|| ClusterError::Invalid("a meta-pin needs its reference".into()))?;
         if order.uploader.is_none() && existing.as_ref().is_some_and(|existing| existing.reference != Some(list)) {

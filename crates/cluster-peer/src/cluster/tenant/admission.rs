@@ -49,8 +49,10 @@ fn complete_bytes(size: Size) -> u64 {
 }
 
 impl TenantView {
-    /// `size` is what the caller knows itself. What a client says of the size is ignored.
+    /// `size` is what the caller knows itself. What a client says of the size is ignored. So is a minimum in the metadata, which
+    /// no allocation checks, and which could hold up every drain.
     pub(super) async fn admit(&self, mut pin: Pin, purpose: Purpose, size: Size) -> Result<Pin, ClusterError> {
+        pin.options.keep_minimum(1);
         let (size, hold) = self.prepare(&mut pin, purpose, size).await?;
         let this = self.clone();
         self.log_held(size, hold, Box::pin(async move { this.cluster.log_request(&this.owner, pin, purpose).await }))
@@ -75,9 +77,10 @@ impl TenantView {
         let room = Arc::clone(&hold);
         let owner = self.owner.clone();
         let choose = Arc::new(move |of_old: &Requests, of_new: &Requests| {
-            of_old.by_owner.get(&owner).ok_or(ClusterError::NotPinned)?;
+            let own = of_old.by_owner.get(&owner).ok_or(ClusterError::NotPinned)?;
             let Successor { mut pin, mut ends, .. } = choose(&only_of(&owner, of_old), &only_of(&owner, of_new))?;
             check(&pin)?;
+            pin.options.keep_minimum(pin.options.copies_needed().min(own.options.copies_needed()));
             pin.options.shard_size = complete_bytes(size);
             ends.retain(|other| *other == owner);
             match &*room {

@@ -439,7 +439,13 @@ fn request_of(options: &PinOptions) -> Request {
             end => Life::Short(end),
         },
         copies: copies_of(options.replication_factor_min, options.replication_factor_max),
-        labels: options.metadata.iter().flatten().map(|(key, _)| key.parse::<u8>().expect("a label")).sum(),
+        labels: options
+            .metadata
+            .iter()
+            .flatten()
+            .filter(|(key, _)| *key != cluster_types::minimum::KEY)
+            .map(|(key, _)| key.parse::<u8>().expect("a label"))
+            .sum(),
     }
 }
 

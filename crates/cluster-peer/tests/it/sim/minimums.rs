@@ -1,12 +1,13 @@
-//! A request for every peer leaves the minimum of another request in force.
+//! A request for every peer leaves the minimum of another request in force, also where the two become one.
 
 use super::cluster::{Cluster, cid, copies};
 use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
+use cluster_types::pin_change::PinChange;
 use cluster_types::store::{Batch, Datastore as _, Table};
-use cluster_types::{Condition, DrainOrder, Edit, Owner, Pin, PinOptions};
+use cluster_types::{Condition, DrainOrder, Edit, Owner, Pin, PinOptions, Purpose};
 use futures::TryStreamExt;
 
 /// Two members, and a pin of which one owner wants so many copies, and another one a copy at every peer.
@@ -74,5 +75,39 @@ fn a_request_for_more_copies_than_members_is_refused() {
 
         assert!(matches!(pin(copies(3)), Err(ClusterError::Allocation(_))));
         assert!(pin(copies(2)).is_ok());
+    }
+}
+
+#[test]
+fn it_stays_where_requests_become_one_until_a_client_names_the_copies() {
+    for cluster in clusters(2) {
+        let request = |item, options: PinOptions, purpose| {
+            let pin = Pin::new(cid(item), options);
+            cluster.ask(0, move |c| async move { c.request(Owner::SHARED, pin, purpose).await }).expect("requested");
+            cluster.run(5);
+        };
+        let needed =
+            |item| cluster.ask(1, move |c| async move { c.requests(cid(item)).await }).expect("read").copies_needed();
+
+        request(2, PinOptions { pin_update: Some(cid(1)), ..PinOptions::default() }, Purpose::Pin);
+        request(3, copies(2), Purpose::Upload);
+        (0..2).for_each(|_| request(3, PinOptions::default(), Purpose::Upload));
+        request(4, copies(2), Purpose::Pin);
+        request(4, copies(-1), Purpose::Extend);
+        request(5, copies(-1), Purpose::Pin);
+        request(5, copies(2), Purpose::Extend);
+        assert!((2..6).all(|item| cluster.stored(1, item).is_some_and(|pin| pin.is_everywhere())));
+        assert_eq!([2, 3, 4, 5].map(needed), [2; 4]);
+
+        request(2, copies(-1), Purpose::Pin);
+        request(3, copies(-1), Purpose::Upload);
+        let mut change = PinChange::default();
+        change.replication_min = Some(-1);
+        cluster.ask(0, |c| async move { c.pin_set(cid(4), change).await }).expect("changed");
+        cluster.edit_records(vec![Edit::Unpin(cid(1))]);
+        cluster.run(5);
+        assert_eq!([2, 3, 4, 5].map(needed), [1, 1, 1, 2]);
+        let other = cluster.id(1);
+        assert!(cluster.ask(0, move |c| async move { c.peer_remove(other).await }).is_err());
     }
 }
