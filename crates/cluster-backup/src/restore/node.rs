@@ -112,7 +112,7 @@ async fn restore_files(
     pin: &Pin,
     is_dry_run: bool,
 ) -> Result<Option<String>> {
-    let mut reader = Reader::new(job, catalog, pin);
+    let mut reader = Reader::new(job, catalog, pin).allowed_by(adder);
     if is_dry_run {
         reader.skip_all().await?;
         job.note(format!("would restore the mutable file system {}", pin.cid)).await;

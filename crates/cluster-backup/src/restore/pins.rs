@@ -63,7 +63,7 @@ enum Outcome {
 impl Restorer<'_> {
     /// Reports the outcome. Only a failure that is not about this pin is returned.
     pub(super) async fn restore(&self, saved: Requests, content: Content) -> Result<()> {
-        let Some(pin) = saved.pin() else { return Ok(()) };
+        let Some(pin) = saved.merged() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
             Some(list) => match self.restore_unsharded(&saved, &pin, list, content).await.transpose() {
                 Some(outcome) => outcome,
@@ -321,17 +321,17 @@ impl Restorer<'_> {
         let placed = preferring_former_holders(pin.clone());
         let holders = if holders.is_empty() { self.allocate(&placed, claim.bytes).await? } else { holders };
         let mut ingest = self.adder.ingest(placed, holders).await?;
-        let mut reader = Reader::new(self.job, self.catalog, pin).with_claim(&claim);
+        let mut reader = Reader::new(self.job, self.catalog, pin).with_claim(&claim).allowed_by(self.adder);
         if self.is_dry_run {
             reader.skip_all().await?;
             return Ok(reader.lack().map_or(Outcome::Restored, Outcome::Lacking));
         }
         send(&mut reader, &mut *ingest).await?;
         let lack = reader.lack();
-        drop(claim);
-        if let (Some(lack), Content::Whole) = (&lack, content) {
-            self.job.met_damage(lack.clone());
+        if let (Some(damage), Content::Whole) = (reader.damage(), content) {
+            self.job.met_damage(damage);
         }
+        drop(claim);
         let replaced = if lack.is_some() { self.send_replaced(pin, &mut *ingest).await? } else { Vec::new() };
         // If the backup does not say which it is, a pin that exists has its own history.
         if lack.is_some() && (content == Content::Whole || content == Content::Lacking && !existed) {
@@ -387,7 +387,7 @@ impl Restorer<'_> {
         for old in self.saved_versions(pin)? {
             let record = versions::record(&old, self.job.started_at).map(|(key, value)| (key, Some(value)));
             self.rpc.call::<Accounts::EditRecords>(Target::Local, Vec::from_iter(record)).await?;
-            let mut reader = Reader::new(self.job, self.catalog, &old);
+            let mut reader = Reader::new(self.job, self.catalog, &old).allowed_by(self.adder);
             send(&mut reader, ingest).await?;
             sent.push((Pin { reference: None, ..old }, reader.lack()));
         }

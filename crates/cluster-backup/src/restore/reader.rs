@@ -6,6 +6,7 @@ use crate::catalog::{Catalog, Placed};
 use crate::error::Result;
 use crate::job::Job;
 use crate::walk::Walk;
+use cluster_component::component::Adder;
 use cluster_types::{Block, Pin};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::HashSet;
@@ -27,6 +28,9 @@ pub(crate) struct Reader<'a> {
     claim: Option<&'a Claim<'a>>,
     /// Whether the bytes that it reads count in the totals of the job.
     is_counted: bool,
+    adder: Option<&'a dyn Adder>,
+    /// Why the adder has refused the first block that was left out.
+    denial: Option<String>,
 }
 
 /// The blocks of one request.
@@ -38,12 +42,17 @@ struct Run {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(job: &'a Job, catalog: &'a Catalog, pin: &Pin) -> Self {
-        Self { job, catalog, walk: Walk::new(catalog, pin), claim: None, is_counted: true }
+        Self { job, catalog, walk: Walk::new(catalog, pin), claim: None, is_counted: true, adder: None, denial: None }
     }
 
     /// Reads the blocks that earlier pins have stored from the peers.
     pub(super) fn with_claim(self, claim: &'a Claim<'a>) -> Self {
         Self { claim: Some(claim), ..self }
+    }
+
+    /// Leaves out the blocks that a denylist has.
+    pub(super) fn allowed_by(self, adder: &'a dyn Adder) -> Self {
+        Self { adder: Some(adder), ..self }
     }
 
     /// For content that another reader restores.
@@ -67,7 +76,7 @@ impl<'a> Reader<'a> {
 
     /// Counts the blocks without reading them.
     pub(super) async fn skip_all(&mut self) -> Result<()> {
-        while let Some(block) = self.walk.next_placed().await? {
+        while let Some(block) = self.next_allowed().await? {
             if !self.claim.map_or(Ok(false), |claim| claim.is_shared(&block.entry.cid))? {
                 self.job.count(|totals| totals.bytes += u64::from(block.entry.length));
             }
@@ -75,9 +84,27 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// What was missing or damaged so far.
+    /// What was missing, damaged or denied so far.
     pub(crate) fn lack(&self) -> Option<String> {
+        [self.damage(), self.denial.clone()]
+            .into_iter()
+            .flatten()
+            .reduce(|damage, denial| format!("{damage}; {denial}"))
+    }
+
+    /// The same without what was denied.
+    pub(super) fn damage(&self) -> Option<String> {
         self.walk.lack()
+    }
+
+    async fn next_allowed(&mut self) -> Result<Option<Placed>> {
+        while let Some(block) = self.walk.next_placed().await? {
+            match self.adder.map_or(Ok(()), |adder| adder.check_allowed(&block.entry.cid)) {
+                Ok(()) => return Ok(Some(block)),
+                Err(denied) => drop(self.denial.get_or_insert_with(|| denied.to_string())),
+            }
+        }
+        Ok(None)
     }
 
     async fn next_window(&mut self) -> Result<Vec<Placed>> {
@@ -85,7 +112,7 @@ impl<'a> Reader<'a> {
         let mut bytes = 0;
         while bytes < WINDOW_BYTES
             && window.len() < WINDOW_BLOCKS
-            && let Some(block) = self.walk.next_placed().await?
+            && let Some(block) = self.next_allowed().await?
         {
             bytes += u64::from(block.entry.length);
             window.push(block);

@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::manifest::{RECORDS, Stored};
 use crate::source::OF_FOLLOWER;
 use cluster_component::config::Settings;
-use cluster_component::rpc::{Accounts, Rpc, Target};
+use cluster_component::rpc::{Accounts, Cluster, Consensus, Rpc, Target};
 use cluster_types::StateEntry;
 use cluster_types::access::TokenInfo;
 use cluster_types::account::{Account, HAS_USERS, RecordEdits, Records, TOKENS, USERS};
@@ -51,8 +51,14 @@ pub(super) async fn restore(
     }
     settings.retain(|_| options.adds_settings);
     let users = if wants_users { missing_users(job, saved, &existing, order).await } else { Vec::new() };
+    let has_settings = !settings.is_empty() && !order.is_dry_run;
     for edits in [users, settings].concat().chunks(EDITS_MAX).filter(|_| !order.is_dry_run) {
         rpc.call::<Accounts::EditRecords>(Target::Local, edits.to_vec()).await?;
+    }
+    if has_settings {
+        // The report has each member load them, so none serves a restored block that the denylist has.
+        rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
+        rpc.call::<Cluster::Settings>(Target::Local, None).await?;
     }
     Ok(())
 }

@@ -131,6 +131,14 @@ pub trait Adder: Send + Sync + 'static {
         Err(ClusterError::Invalid("this adder accepts only uploads, and no blocks".into()))
     }
 
+    /// Checks a block before it is [ingested](Self::ingest), where a denied one would end all. The default allows all.
+    ///
+    /// # Errors
+    /// When a denylist of this peer has it.
+    fn check_allowed(&self, _cid: &Cid) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// The same adder with another rule for large directories. `None` if it has only one.
     fn with_sharding(&self, _sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
         None

@@ -244,6 +244,10 @@ impl Adder for BlockAdder {
         Some(Arc::new(Self { size_bytes: Some(bytes), ..self.clone() }))
     }
 
+    fn check_allowed(&self, cid: &cluster_types::Cid) -> Result<(), ClusterError> {
+        Ok(self.connector.check_allowed(cid)?)
+    }
+
     fn with_sharding(&self, sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
         let bytes = sharding.above_bytes.map_or(Threshold::default().bytes, |bytes| bytes.min(THRESHOLD_MAX));
         let threshold = Threshold { bytes, counts_whole_block: sharding.counts_whole_block };

@@ -522,3 +522,27 @@ fn damage_packs(location: &Path) {
         fs::write(pack, bytes).expect("written");
     }
 }
+
+#[test]
+fn proc_a_rebuild_leaves_out_a_denied_block_and_restores_the_others() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let site = tempfile::tempdir().expect("a folder");
+    ["good", "bad"].into_iter().for_each(|name| fs::write(site.path().join(name), name).expect("written"));
+    let root = old.add_path(site.path(), "-r");
+    let bad = old.add_path(&site.path().join("bad"), "--name=bad");
+    old.ctl(0, &format!("pin rm {bad}"));
+    old.totals("create");
+    old.ctl(0, &format!("deny add {bad}"));
+    old.totals("create");
+    let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
+
+    let report = new.ctl(3, "backup restore --settings");
+
+    assert!(report.contains(&format!("incomplete: {bad} is blocked")), "{report}");
+    new.ctl(0, "ipfs gc");
+    assert_eq!(new.ctl(0, &format!("cat {root}/good")), "good");
+    new.ctl(0, &format!("deny rm {bad}"));
+    assert_eq!(new.totals("restore")["pins"], 1);
+    assert_eq!(new.ctl(0, &format!("cat {root}/bad")), "bad");
+}
