@@ -11,7 +11,7 @@
 //! None of these pins is a version of a followed name, although the combined pin of a root can be.
 
 use super::follow::unfollowed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Requests, Timestamp, peer_id};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Requests, Timestamp, minimum, peer_id};
 use std::time::Duration;
 
 const HOLD: &str = "adding:";
@@ -101,7 +101,7 @@ pub fn has_same_terms(pin: &Pin, other: &Pin) -> bool {
     let terms = |PinOptions { replication_factor_min, replication_factor_max, expire_at, .. }: &PinOptions| {
         (*replication_factor_min, *replication_factor_max, *expire_at)
     };
-    terms(&pin.options) == terms(&other.options)
+    terms(&pin.options) == terms(&other.options) && pin.options.copies_needed() == other.options.copies_needed()
 }
 
 /// Whether the pin of a part has a lower minimum of copies than its root. Every peer holds the list.
@@ -114,8 +114,10 @@ pub fn is_below_root(part: &Pin, root: &Pin) -> bool {
 /// Whether two pins have the same name and the same metadata.
 #[must_use]
 pub fn has_same_labels(pin: &Pin, other: &Pin) -> bool {
-    pin.options.name == other.options.name
-        && pin.options.metadata.iter().flatten().eq(other.options.metadata.iter().flatten())
+    fn labels(pin: &Pin) -> impl Iterator<Item = (&String, &String)> {
+        pin.options.metadata.iter().flatten().filter(|(key, _)| *key != minimum::KEY)
+    }
+    pin.options.name == other.options.name && labels(pin).eq(labels(other))
 }
 
 /// Sets a request for a part. It is later than all that the part has. So it differs from the one that it replaces, and
@@ -134,7 +136,9 @@ pub fn relabel(requests: &mut Requests, pin: &Pin) {
     };
     first.reference = pin.reference;
     first.options.name.clone_from(&pin.options.name);
+    let needed = first.options.copies_needed();
     first.options.metadata.clone_from(&pin.options.metadata);
+    first.options.keep_minimum(needed);
 }
 
 /// The pin that stands for the whole content. No peer holds it.

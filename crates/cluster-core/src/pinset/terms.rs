@@ -13,6 +13,8 @@ pub struct Terms {
     expires: Option<i64>,
     copies_min: i32,
     copies_max: i32,
+    /// The minimum next to factors of -1, or else 1.
+    copies_kept: usize,
     max_depth: i32,
 }
 
@@ -26,6 +28,7 @@ impl Terms {
             expires: (!options.expire_at.is_zero()).then(|| options.expire_at.unix_secs()),
             copies_min: options.replication_factor_min,
             copies_max: options.replication_factor_max,
+            copies_kept: if request.is_everywhere() { options.copies_needed() } else { 1 },
             max_depth: request.max_depth,
         }
     }
@@ -68,13 +71,14 @@ impl Terms {
     }
 
     fn request(&self, cid: Cid) -> Pin {
-        let options = PinOptions {
+        let mut options = PinOptions {
             expire_at: self.expires.map_or(Timestamp::ZERO, |secs| Timestamp::from_unix(secs, 0)),
             replication_factor_min: self.copies_min,
             replication_factor_max: self.copies_max,
             mode: PinMode::from_max_depth(self.max_depth),
             ..PinOptions::default()
         };
+        options.keep_minimum(self.copies_kept);
         Pin { max_depth: self.max_depth, ..Pin::new(cid, options) }
     }
 
@@ -100,7 +104,8 @@ impl Terms {
     /// The words that the entry of a version lacks, each after a space.
     fn words(&self) -> String {
         let expires = self.expires.map(|secs| format!(" expires={secs}")).unwrap_or_default();
-        format!(" min={} max={} depth={}{expires}", self.copies_min, self.copies_max, self.max_depth)
+        let kept = if self.copies_kept > 1 { format!(" needs={}", self.copies_kept) } else { String::new() };
+        format!(" min={} max={} depth={}{expires}{kept}", self.copies_min, self.copies_max, self.max_depth)
     }
 
     /// Reads the stored form. Unknown words are ignored.
@@ -113,6 +118,7 @@ impl Terms {
             expires: word("expires=").map(str::parse).transpose().ok()?,
             copies_min: word("min=")?.parse().ok()?,
             copies_max: word("max=")?.parse().ok()?,
+            copies_kept: word("needs=").and_then(|kept| kept.parse().ok()).unwrap_or(1).max(1),
             max_depth: word("depth=")?.parse().ok()?,
         };
         super::check_factors(terms.copies_min, terms.copies_max).is_ok().then_some(terms)
@@ -176,6 +182,17 @@ mod tests {
         Terms::set_keep(&mut version, PATH, 2);
 
         assert_eq!(Terms::remembered(&version, PATH), Some(terms("keep=2 min=2 max=2 depth=-1")));
+    }
+
+    #[test]
+    fn a_minimum_stays_next_to_every_peer() {
+        let both = terms("keep=1 min=-1 max=-1 depth=-1").and(terms("keep=1 min=2 max=3 depth=-1"));
+        let mut version = pin(1, "site");
+
+        terms(&both.text()).raise(&mut version, PATH);
+
+        assert_eq!(both.text(), "keep=1 min=-1 max=-1 depth=-1 needs=2");
+        assert_eq!((version.is_everywhere(), version.options.copies_needed()), (true, 2));
     }
 
     proptest! {

@@ -152,3 +152,18 @@ fn an_update_takes_over_no_expiry_that_has_passed() {
     assert!(update(&source, source.cid, None, &PinOptions::default(), now()).is_err());
     assert!(update(&source, source.cid, Some(&pin(1, 1)), &PinOptions::default(), now()).is_ok());
 }
+
+#[test]
+fn a_shard_keeps_the_minimum_of_each_root_whichever_labels_it_shows() {
+    let shard = |name: &str, needed| {
+        let mut options = PinOptions { name: name.into(), replication_factor_min: -1, ..PinOptions::default() };
+        options.keep_minimum(needed);
+        sharded::shard(cluster_testkit::chance::numbered_cid(0), 0, None, 0, &options)
+    };
+
+    for (first, later) in [(2, 1), (1, 2)] {
+        let mut requests = cluster_types::Requests::shared(shard("first", first));
+        sharded::relabel(&mut requests, &shard("later", later));
+        assert_eq!(requests.pin(), Some(shard("later", first)));
+    }
+}

@@ -6,7 +6,7 @@ use cluster_component::errors::{AllocationError, ClusterError};
 use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::Facts;
 use cluster_core::pinset::minimums;
-use cluster_types::{Pin, Requests, copies};
+use cluster_types::{Pin, Requests};
 
 /// The most pins that one report or refusal counts.
 const COUNTED_MAX: usize = 10_000;
@@ -27,13 +27,17 @@ impl Planner {
 
     /// Fails if fewer peers are up than a request for content at every peer asks for.
     pub(crate) fn check_minimum(facts: &Facts, request: &Pin) -> Result<(), AllocationError> {
-        let minimum = request.options.replication_factor_min;
+        let needed = request.options.copies_needed();
         let available = facts.copies_for_all();
-        if minimum <= 1 || copies::needed(minimum) <= available {
+        if needed <= available.max(1) {
             return Ok(());
         }
-        let wanted = request.options.replication_factor_max.into();
-        Err(AllocationError::TooFewPeers { needed: minimum.into(), wanted, available })
+        let needed = i64::try_from(needed).unwrap_or(i64::MAX);
+        Err(AllocationError::TooFewPeers {
+            needed,
+            wanted: needed.max(request.options.replication_factor_max.into()),
+            available,
+        })
     }
 
     /// Reads the pinset once after an upgrade or an import.

@@ -3,6 +3,7 @@
 
 use super::{TenantView, only_of};
 use crate::cluster::follow::{Restoring, Source};
+use crate::placement::Planner;
 use crate::usage::{Hold, Ledger, has_quota};
 use async_trait::async_trait;
 use cluster_component::component::{Replacement, Successor, Upload};
@@ -13,6 +14,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
 use cluster_types::follow::KEY_PREFIX;
+use cluster_types::minimum;
 use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests};
 use futures::FutureExt;
 use futures::channel::oneshot;
@@ -49,10 +51,14 @@ fn complete_bytes(size: Size) -> u64 {
 }
 
 impl TenantView {
-    /// `size` is what the caller knows itself. What a client says of the size is ignored. So is a minimum in the metadata, which
-    /// no allocation checks, and which could hold up every drain.
+    /// `size` is what the caller knows itself. What a client says of the size is ignored.
     pub(super) async fn admit(&self, mut pin: Pin, purpose: Purpose, size: Size) -> Result<Pin, ClusterError> {
-        pin.options.keep_minimum(1);
+        // No allocation checks this minimum, and one that is too high would hold up every drain.
+        if pin.options.metadata.iter().any(|metadata| metadata.contains_key(minimum::KEY)) {
+            let mut everywhere = pin.clone();
+            everywhere.options.replication_factor_min = -1;
+            Planner::check_minimum(&self.cluster.roster.facts_of_present().await?, &everywhere)?;
+        }
         let (size, hold) = self.prepare(&mut pin, purpose, size).await?;
         let this = self.clone();
         self.log_held(size, hold, Box::pin(async move { this.cluster.log_request(&this.owner, pin, purpose).await }))
