@@ -589,6 +589,10 @@ impl IpfsConnector for Embedded {
         self.node.own.denied.check_entries(entries)
     }
 
+    fn lacks_denylist(&self) -> bool {
+        self.node.own.denied.lacks_subscription()
+    }
+
     fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {
         self.node.own.denied.check(cid).map_err(crate::deny::Denied::with_rule)
     }

@@ -202,6 +202,10 @@ impl IpfsConnector for Metered {
         self.inner.block_to_hand_over(cid).await
     }
 
+    fn lacks_denylist(&self) -> bool {
+        self.inner.lacks_denylist()
+    }
+
     fn withheld(&self) -> Option<ConnectorError> {
         self.inner.withheld()
     }

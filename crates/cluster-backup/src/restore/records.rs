@@ -8,6 +8,7 @@ use crate::job::Job;
 use crate::manifest::{RECORDS, Stored};
 use crate::source::OF_FOLLOWER;
 use cluster_component::config::Settings;
+use cluster_component::ports::sleep;
 use cluster_component::rpc::{Accounts, Cluster, Consensus, Rpc, Target};
 use cluster_types::StateEntry;
 use cluster_types::access::TokenInfo;
@@ -15,6 +16,10 @@ use cluster_types::account::{Account, HAS_USERS, RecordEdits, Records, TOKENS, U
 use cluster_types::backup::{BackupOptions, RestoreOrder};
 use cluster_types::denylist::Denylist;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a restore waits for subscribed denylists. Their server can be lost with the cluster.
+const LISTS_AWAITED_MAX: Duration = Duration::from_secs(60);
 
 /// The most records in one change of the consensus.
 const EDITS_MAX: usize = 256;
@@ -46,7 +51,11 @@ pub(super) async fn restore(
     let mut settings = missing_settings(&saved, &existing);
     if !settings.is_empty() {
         let count = settings.len();
-        let advice = if options.adds_settings { "" } else { " (--settings adds them)" };
+        let advice = match options.adds_settings {
+            true if order.is_dry_run => " (a dry run does not apply them, so it leaves out no block that they deny)",
+            true => "",
+            false => " (--settings adds them)",
+        };
         job.note(format!("settings and denylist entries of the backup that the cluster lacks: {count}{advice}")).await;
     }
     settings.retain(|_| options.adds_settings);
@@ -56,11 +65,29 @@ pub(super) async fn restore(
         rpc.call::<Accounts::EditRecords>(Target::Local, edits.to_vec()).await?;
     }
     if has_settings {
-        // The report has each member load them, so none serves a restored block that the denylist has.
-        rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
-        rpc.call::<Cluster::Settings>(Target::Local, None).await?;
+        await_settings(job, rpc).await?;
     }
     Ok(())
+}
+
+/// Waits until the members use the restored settings, so that none serves a restored block that a denylist has.
+async fn await_settings(job: &Job, rpc: &Rpc) -> Result<()> {
+    rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
+    let end = job.clock.now().mono + LISTS_AWAITED_MAX;
+    loop {
+        // Each member loads its settings for this report.
+        let report = rpc.call::<Cluster::ChangeDenylist>(Target::Local, (Denylist::default(), true)).await?;
+        if !report.downloading.is_empty() && job.clock.now().mono < end {
+            sleep(&*job.clock, Duration::from_secs(1)).await;
+            continue;
+        }
+        let unapplied =
+            report.unapplied.iter().map(|member| member.peer).filter(|_| report.list != Denylist::default());
+        for peer in BTreeSet::from_iter(unapplied.chain(report.downloading)) {
+            job.note(format!("the peer {peer} does not obey all of the denylist, and can serve restored content that it has (see `ipfs-cluster-ctl deny ls` and `health`)")).await;
+        }
+        return Ok(());
+    }
 }
 
 /// For a restore without users: says so if the cluster of the backup can have had some, and this one needs no login.

@@ -263,6 +263,11 @@ pub trait IpfsConnector: Component {
         ))
     }
 
+    /// Whether the cluster subscribes to a denylist of which this peer has no rules yet. This must not wait for the disk.
+    fn lacks_denylist(&self) -> bool {
+        false
+    }
+
     /// Checks a CID before it is added to the pinset. This must not wait for the disk. The default allows all.
     ///
     /// # Errors

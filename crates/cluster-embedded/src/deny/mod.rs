@@ -151,6 +151,10 @@ impl Denylists {
             .collect()
     }
 
+    pub(crate) fn lacks_subscription(&self) -> bool {
+        self.shared.iter().any(|shared| shared.lacks_subscription())
+    }
+
     /// Fails if a block is denied.
     pub(crate) fn check(&self, cid: &cid::Cid) -> Result<(), Denied> {
         self.decide(|rules| rules.of_block(cid), || cid.to_string())

@@ -12,6 +12,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_transport::{Redirects, WebClient, web_tls};
 use cluster_types::denylist::Denylist;
+use cluster_types::denylist::rule::{Rule, Subject};
 use futures::future::{join_all, select};
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -90,7 +91,11 @@ fn likely_mistake(rule: &str) -> Option<&'static str> {
     } else if first.contains(['?', '#']) {
         Some("remove the query or the fragment of the URL; in a name, write %3F or %23")
     } else {
-        first.strip_prefix('/').is_some_and(is_content).then_some("a path with a CID begins with /ipfs/")
+        let is_cid = |name: &str| name.parse::<cid::Cid>().is_ok();
+        let is_rootless = |subject: &Subject| matches!(subject, Subject::Path { root: None, names, .. } if names.split('/').take(2).any(is_cid));
+        Rule::parse(first)
+            .is_ok_and(|rule| rule.subjects.iter().any(is_rootless))
+            .then_some("a path with a CID begins with /ipfs/")
     }
 }
 
@@ -143,6 +148,12 @@ impl Shared {
             None => Some(format!("the denylist {} is not downloaded yet", name_of(url))),
         };
         self.urls.get().iter().filter_map(warning).chain(self.saved.warning()).collect()
+    }
+
+    pub(super) fn lacks_subscription(&self) -> bool {
+        let downloads = self.downloads.read();
+        let has_arrived = |download: &Download| download.failure.is_none() || download.rules.count > 0;
+        !self.urls.get().iter().all(|url| downloads.get(url).is_some_and(has_arrived))
     }
 
     fn path_of(&self, url: &str) -> PathBuf {

@@ -6,7 +6,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_types::Edit;
 use cluster_types::denylist::{Denylist, DenylistReport};
-use cluster_types::settings::MemberValue;
+use cluster_types::settings::{MemberValue, UsedValues};
 use std::collections::BTreeSet;
 
 /// Every peer reads all settings once a second. Longer lists are subscribed to. About as many removed entries are remembered.
@@ -15,7 +15,17 @@ const ENTRIES_MAX: usize = 5_000;
 /// An entry is a part of the key of its record.
 const ENTRY_BYTES_MAX: usize = 1_000;
 
+/// A key among the used values, which a peer has only while it lacks a subscribed list.
+const DOWNLOADING: &str = "denylist.downloading";
+
 impl MainCluster {
+    /// The settings that this peer uses, and whether it lacks a list.
+    pub(super) fn used_values(&self) -> UsedValues {
+        let mut used = self.parts.settings.used();
+        used.values.extend(self.parts.connector.lacks_denylist().then(|| (DOWNLOADING.into(), "true".into())));
+        used
+    }
+
     pub(super) async fn log_denials(&self, entries: &Denylist, adds: bool) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;
         self.pass_barrier().await;
@@ -40,11 +50,14 @@ impl MainCluster {
 
     pub(super) async fn report_denylist(&self) -> Result<DenylistReport, ClusterError> {
         let mut answers = self.settings_of_others().await?;
-        answers.push((self.parts.rpc.me(), Ok(self.parts.settings.used())));
+        answers.push((self.parts.rpc.me(), Ok(self.used_values())));
         let (list, hash) = self.parts.settings.denylist();
         let mut report = DenylistReport::default();
         report.list = list;
         for (peer, answer) in answers {
+            report
+                .downloading
+                .extend(answer.as_ref().is_ok_and(|used| used.values.contains_key(DOWNLOADING)).then_some(peer));
             let reason = match answer.map(|mut used| used.values.remove(Settings::DENYLIST)) {
                 Ok(Some(used)) if used == hash => continue,
                 Ok(Some(_)) => "it has not received the latest change yet",

@@ -125,7 +125,8 @@ impl MainCluster {
     /// no other member has. This reads the whole pinset.
     pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
         const REASON: &str = "no peer reports all of their content yet, and this one has blocks of them or of the versions \
-                              that they replace: if the rest is lost, pin those versions again, and unpin them";
+                              that they replace: if a restore has left out denied blocks, remove that rule and repeat it; \
+                              if the rest is lost, pin those versions again, and unpin them";
         const UPLOADED: &str =
             "they were uploaded to this peer, and too few of their holders have checked a copy of their own";
         const FORMER: &str = "this peer held them before `state cleanup` or `state import`, and the pinset is not back, or sharded \

@@ -108,7 +108,7 @@ impl SharedSettings for MainCluster {
         let catching_up = async { (consensus.wait_for_sync().await, consensus.catch_up_with(asker).await) };
         let _the_values_show_it = in_time(&*self.parts.clock, CAUGHT_UP_WITHIN, catching_up).await;
         self.load_settings()?;
-        Ok(self.parts.settings.used())
+        Ok(self.used_values())
     }
 }
 

@@ -7,9 +7,9 @@
 
 pub mod rule;
 
-use crate::Edit;
 use crate::account::Records;
 use crate::settings::MemberValue;
+use crate::{Edit, PeerId};
 use rule::Rule;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -38,6 +38,8 @@ pub struct DenylistReport {
     pub list: Denylist,
     /// The members that are not known to obey it, each with the reason.
     pub unapplied: Vec<MemberValue>,
+    /// The members that have no rules of a subscription yet.
+    pub downloading: Vec<PeerId>,
 }
 
 impl Denylist {
@@ -150,5 +152,7 @@ mod tests {
         }
         assert_eq!(all.matching(&list(&[v0.into(), "/b".into()])), Err(&"/b".to_owned()));
         assert_eq!(all.including(&list(&[format!("{v1}/a%20b")])), [&groups[7][0]]);
+        let unescaped = list(&[format!("{v0}/Track #1: a=b.mp3 # why")]);
+        assert_eq!(unescaped.including(&list(&[format!("{v0}/Track%20%231:%20a=b.mp3")])).len(), 1);
     }
 }

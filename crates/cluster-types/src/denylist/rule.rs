@@ -80,18 +80,20 @@ impl Rule {
             return Err("it is binary data or UTF-32: save the list as UTF-8");
         }
         let allowed = line.strip_prefix(['!', '+', '-']);
-        // Hints and comments follow the rule. Other words are probably a path whose spaces were not escaped.
-        let mut words = allowed.unwrap_or(line).split_whitespace();
-        let first = words.next().unwrap_or_default();
-        let more: Vec<&str> = words.take_while(|word| !word.contains([':', '=', '#'])).collect();
+        let line = allowed.unwrap_or(line);
+        let first = line.split_whitespace().next().unwrap_or_default();
         let mut subjects = BTreeSet::new();
         if let Some(hash) = first.strip_prefix("//") {
             let hash = parse_hash(hash).ok_or("expected a multihash in base58, or 64 hexadecimal digits, after //")?;
             subjects.insert(Subject::Hash(hash));
         } else {
             subjects.extend(parse_path(first).ok_or("expected /ipfs/CID, /ipns/NAME or //HASH")?);
-            if !more.is_empty() {
-                subjects.extend(parse_path(&format!("{first} {}", more.join(" "))).into_iter().flatten());
+            // Hints and a comment follow the rule. But the words can also be a path whose spaces were not escaped.
+            let more = line.split_whitespace().skip(1).take_while(|word| !word.contains([':', '=', '#']));
+            let before_hints = Vec::from_iter([first].into_iter().chain(more)).join(" ");
+            let before_comment = line.split(" # ").next().unwrap_or_default().trim();
+            for reading in [&before_hints, before_comment].into_iter().filter(|reading| *reading != first) {
+                subjects.extend(parse_path(reading).into_iter().flatten());
             }
         }
         Ok(Self { allows: allowed.is_some(), subjects })

@@ -20,7 +20,7 @@ fn deny(peer: &Peer, args: &[&str]) {
 }
 
 /// Returns the URL of a server that answers with this text.
-fn serve(text: Arc<Mutex<String>>) -> String {
+pub(crate) fn serve(text: Arc<Mutex<String>>) -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
     let url = format!("http://{}/list", listener.local_addr().expect("an address"));
     std::thread::spawn(move || {
@@ -41,9 +41,13 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
         assert_ne!(peers[0].ctl(&[&["deny"], wrong].concat()).code, 0, "{wrong:?}");
     }
     deny(&peers[0], &["add", &format!("!{cid}")]);
-    for ineffective in
-        [format!("{cid} {cid}"), format!("/ipfs/{cid}/?download=true"), format!("/{cid}"), format!("/ipfs/{cid}")]
-    {
+    for ineffective in [
+        format!("{cid} {cid}"),
+        format!("/ipfs/{cid}/?download=true"),
+        format!("/{cid}"),
+        format!("/ipsf/{cid}"),
+        format!("/ipfs/{cid}"),
+    ] {
         assert_ne!(peers[0].ctl(&["deny", "add", &ineffective]).code, 0, "{ineffective}");
     }
     deny(&peers[0], &["rm", &format!("!{cid}")]);

@@ -25,7 +25,8 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
         "differs": members,
     }));
     let texts = json!({"type": "array", "items": text});
-    schemas["Denylist"] = object(json!({"rules": texts, "subscriptions": texts, "unapplied": members}));
+    schemas["Denylist"] =
+        object(json!({"rules": texts, "subscriptions": texts, "unapplied": members, "downloading": texts}));
     let [time, total] = ["string", "integer"].map(|kind| json!({"type": [kind, "null"]}));
     schemas["Job"] = object(json!({
         "id": text, "kind": text, "state": {"enum": ["running", "done", "cancelled", "failed"]}, "peer": text, "peername": text,

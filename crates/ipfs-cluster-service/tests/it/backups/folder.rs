@@ -7,6 +7,7 @@ use crate::peer::{Peer, free_port};
 use crate::tree;
 use std::fs;
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// No peer has its content.
@@ -533,7 +534,8 @@ fn proc_a_rebuild_leaves_out_a_denied_block_and_restores_the_others() {
     let bad = old.add_path(&site.path().join("bad"), "--name=bad");
     old.ctl(0, &format!("pin rm {bad}"));
     old.totals("create");
-    old.ctl(0, &format!("deny add {bad}"));
+    let url = crate::denylist::serve(Arc::new(Mutex::new(bad.clone())));
+    old.ctl(0, &format!("deny add --subscribe {url}"));
     old.totals("create");
     let new = Cluster::start("crdt", 1, &in_folder(folder.path()));
 
@@ -542,7 +544,8 @@ fn proc_a_rebuild_leaves_out_a_denied_block_and_restores_the_others() {
     assert!(report.contains(&format!("incomplete: {bad} is blocked")), "{report}");
     new.ctl(0, "ipfs gc");
     assert_eq!(new.ctl(0, &format!("cat {root}/good")), "good");
-    new.ctl(0, &format!("deny rm {bad}"));
+    new.ctl(0, &format!("deny rm --subscribe {url}"));
+    until(&new.peers[0], &["explain", &bad], |text| !text.contains("is blocked"));
     assert_eq!(new.totals("restore")["pins"], 1);
     assert_eq!(new.ctl(0, &format!("cat {root}/bad")), "bad");
 }
