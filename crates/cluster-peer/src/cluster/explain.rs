@@ -10,7 +10,7 @@ use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::minimums;
 use cluster_core::pinset::sharded::{is_below_root, lacks_list};
-use cluster_types::copies::{CopyState, Counting, PeerCopy, needed};
+use cluster_types::copies::{CopyState, Counting, PeerCopy};
 use cluster_types::explain::explain;
 use cluster_types::{Cid, Explanation, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinType, TrackerStatus};
 
@@ -101,8 +101,7 @@ impl MainCluster {
         let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
         let survey = self.census.quick_survey(&mut facts.up().copied().collect(), &cids).await;
         let copies = |shard: &Pin| survey.count(&shard.cid, Counting::Readable);
-        let is_short =
-            |shard: &&Pin| is_below_root(shard, root) || copies(shard) < needed(root.options.replication_factor_min);
+        let is_short = |shard: &&Pin| is_below_root(shard, root) || copies(shard) < root.options.copies_needed();
         let short: Vec<&Pin> = shards.iter().filter(is_short).collect();
         let Some(worst) = short.iter().min_by_key(|shard| copies(shard)) else {
             return Ok(format!("All {} shards have their minimum of copies.", shards.len()));

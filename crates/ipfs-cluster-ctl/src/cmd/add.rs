@@ -8,7 +8,8 @@ use crate::failure::Failure;
 use crate::format::{Progress, Show};
 use cluster_client::upload::{Take, entries_of, entry_of_url};
 use cluster_client::{Client, Entry, EntryKind, Upload};
-use cluster_types::copies::CopyState;
+use cluster_types::StateEntry;
+use cluster_types::copies::{self, CopyState};
 use cluster_types::{AddFormat, AddLayout, AddParams, Added, Cid, PinInfoShort, PinType};
 use futures::StreamExt;
 use std::collections::{HashSet, VecDeque};
@@ -103,11 +104,15 @@ fn show_kept(encoding: Encoding, args: &Add, kept: Vec<Added>) {
 
 async fn wait_for(client: &Client, context: &Context, args: &Add, last: &Added) -> Result<(), Failure> {
     let Some(cid) = last.cid else { return Ok(()) };
-    let pin = client.allocation(&cid).await;
-    let limit = pin.map_or(args.options.replication_min, |pin| pin.options.replication_factor_min);
+    let pin = match client.requests(&cid).await {
+        Ok(StateEntry::Pin(pin)) => Some(pin),
+        Ok(StateEntry::Requests(requests)) => requests.merged(),
+        _ => None,
+    };
+    let asked = args.options.replication_min;
+    let limit = pin.map_or(Limit::Minimum(asked, copies::needed(asked)), |pin| Limit::of(&pin.options));
     let kind = if args.shard { PinType::Meta } else { PinType::Data };
-    let pinned =
-        async || wait(context, cid, kind, Goal::Pinned, Limit::Minimum(limit), args.wait_timeout).await.map(drop);
+    let pinned = async || wait(context, cid, kind, Goal::Pinned, limit, args.wait_timeout).await.map(drop);
     // The first attempt can have begun before the upload.
     for _ in 0..2 {
         match pinned().await {

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::format::{Progress, Show, human};
 use cluster_client::{Client, ClientError, WaitError, WaitFor};
 use cluster_types::copies::{self, Counting, PeerCopy};
-use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus};
+use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinOptions, PinType, TrackerStatus};
 use futures::TryStreamExt;
 use std::time::{Duration, Instant};
 
@@ -40,24 +40,28 @@ impl Goal {
 pub(super) enum Limit {
     /// As in the reference, all peers are enough if they are fewer.
     Asked(i64),
-    /// That of the pin.
-    Minimum(i32),
+    /// That of the pin: its factor, and the copies that it needs, also if that is -1.
+    Minimum(i32, usize),
 }
 
 impl Limit {
+    pub(super) fn of(options: &PinOptions) -> Self {
+        Self::Minimum(options.replication_factor_min, options.copies_needed())
+    }
+
     fn peers(self) -> i64 {
         match self {
             Self::Asked(peers) => peers,
-            Self::Minimum(copies) => copies.into(),
+            Self::Minimum(copies, _) => copies.into(),
         }
     }
 
     /// Takes the status with which a wait has ended.
     async fn check(self, client: &Client, info: &GlobalPinInfo) -> Result<(), WaitError> {
-        let (Self::Minimum(minimum @ 2..), Some(cid)) = (self, info.cid) else { return Ok(()) };
+        let (Self::Minimum(_, minimum @ 2..), Some(cid)) = (self, info.cid) else { return Ok(()) };
         let pinned = copies::count(&PeerCopy::all(info), Counting::Staying);
         let is_for_all = info.allocations.iter().flatten().next().is_none();
-        if !is_for_all && pinned >= copies::needed(minimum) {
+        if !is_for_all && pinned >= minimum {
             return Ok(());
         }
         // Only an explanation leaves out the copies that followers have taken by themselves.
@@ -67,7 +71,7 @@ impl Limit {
             Err(ClientError::Api { code: 404, .. }) => return Ok(()),
             Err(error) => return Err(error.into()),
         };
-        if counted < u64::from(minimum.unsigned_abs()) { Err(WaitError::Failed(TrackerStatus::PINNED)) } else { Ok(()) }
+        if counted < minimum as u64 { Err(WaitError::Failed(TrackerStatus::PINNED)) } else { Ok(()) }
     }
 }
 
@@ -95,7 +99,7 @@ pub(super) async fn finish(context: &Context, pin: &Pin, args: &Wait, goal: Goal
 
 fn limit(asked: Option<i64>, goal: Goal, pin: &Pin) -> Limit {
     match (asked, goal) {
-        (None, Goal::Pinned) => Limit::Minimum(pin.options.replication_factor_min),
+        (None, Goal::Pinned) => Limit::of(&pin.options),
         _ => Limit::Asked(asked.unwrap_or(0)),
     }
 }
@@ -184,7 +188,7 @@ fn moves(info: &GlobalPinInfo, goal: Goal) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{PeerId, PinInfoShort, PinOptions, PinProgress};
+    use cluster_types::{PeerId, PinInfoShort, PinProgress};
 
     fn peer(status: TrackerStatus, progress: Option<PinProgress>) -> (PeerId, PinInfoShort) {
         (PeerId::random(), PinInfoShort { status, progress, ..PinInfoShort::default() })

@@ -166,3 +166,21 @@ fn proc_the_upload_of_another_user_does_not_end_a_permanent_pin() {
         assert_eq!((text(whole, "/name"), text(whole, "/requests/1/owner")), ("hers", "upload:ben"));
     }
 }
+
+#[test]
+fn proc_a_minimum_next_to_every_peer_counts_for_an_extension_a_wait_and_shards() {
+    let (_places, peers) = crate::transfers::cluster(&[&crate::peer::service], |_| {});
+    let folder = tempfile::tempdir().expect("a folder");
+    let [file, list] = ["file", "list"].map(|name| folder.path().join(name).to_str().expect("a path").to_owned());
+    for (seed, form) in [(1, "--name=whole"), (2, "--shard")] {
+        std::fs::write(&file, crate::tree::bytes(seed, 1_000)).expect("written");
+        let cid = peers[0].ctl(&["add", "-Q", "--wait", form, &file]).stdout.trim().to_owned();
+        std::fs::write(&list, &cid).expect("written");
+
+        let extension = peers[0].ctl(&["pin", "add", "--extend", "--replication=2", "-f", &list]);
+
+        assert!(extension.code != 0 && format!("{extension:?}").contains("1 of its 2 copies"), "{extension:?}");
+        assert!(peers[0].ctl(&["explain", &cid]).stdout.contains("below the"), "{form}");
+        assert_ne!(peers[0].ctl(&["add", "--wait", form, &file]).code, 0, "{form}");
+    }
+}

@@ -165,11 +165,15 @@ impl Job {
 
     /// The allocations and the minimum of a pin, or of one of its shards, that has too few.
     async fn shortage(&self, cid: Cid) -> Result<Option<(usize, usize)>, RpcError> {
-        let pin = match self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
-            Err(error) if error.is_not_pinned() => return Ok(None),
-            pin => pin?,
-        };
-        let Ok(minimum) = usize::try_from(pin.options.replication_factor_min) else { return Ok(None) };
+        let Some(pin) = self.rpc.call::<Cluster::Requests>(Target::Local, cid).await?.merged() else { return Ok(None) };
+        let minimum = pin.options.copies_needed();
+        // A tenant's extension is refused if there are too few peers for it.
+        if pin.is_everywhere() && minimum > 1 && self.rpc.tenant().is_none() {
+            let peers = self.rpc.call::<Cluster::BlockAllocate>(Target::Local, Pin::new(cid, pin.options)).await?.len();
+            return Ok((peers < minimum).then_some((peers, minimum)));
+        } else if pin.is_everywhere() {
+            return Ok(None);
+        }
         let placed = match pin.kind {
             PinType::Meta => self.rpc.call::<Cluster::Shards>(Target::Local, cid).await?,
             _ => vec![pin],

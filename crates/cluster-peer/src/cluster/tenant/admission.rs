@@ -14,7 +14,6 @@ use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Charge;
 use cluster_types::account::Size;
 use cluster_types::follow::KEY_PREFIX;
-use cluster_types::minimum;
 use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose, Requests};
 use futures::FutureExt;
 use futures::channel::oneshot;
@@ -54,10 +53,13 @@ impl TenantView {
     /// `size` is what the caller knows itself. What a client says of the size is ignored.
     pub(super) async fn admit(&self, mut pin: Pin, purpose: Purpose, size: Size) -> Result<Pin, ClusterError> {
         // No allocation checks this minimum, and one that is too high would hold up every drain.
-        if pin.options.metadata.iter().any(|metadata| metadata.contains_key(minimum::KEY)) {
-            let mut everywhere = pin.clone();
-            everywhere.options.replication_factor_min = -1;
-            Planner::check_minimum(&self.cluster.roster.facts_of_present().await?, &everywhere)?;
+        let asked =
+            PinOptions { replication_factor_min: -1, metadata: pin.options.metadata.clone(), ..PinOptions::default() };
+        if asked.copies_needed() > 1
+            && asked.copies_needed()
+                > only_of(&self.owner, &self.cluster.stored_requests(pin.cid).await?).copies_needed()
+        {
+            Planner::check_minimum(&self.cluster.roster.facts_of_present().await?, &Pin::new(pin.cid, asked))?;
         }
         let (size, hold) = self.prepare(&mut pin, purpose, size).await?;
         let this = self.clone();
