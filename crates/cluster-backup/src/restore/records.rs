@@ -32,6 +32,18 @@ pub(super) async fn restore(
     (order, options): (&RestoreOrder, BackupOptions),
     is_search: bool,
 ) -> Result<()> {
+    add_missing(job, rpc, backup, (order, options), is_search).await?;
+    // An interrupted restore can have written the settings.
+    if order.is_dry_run { Ok(()) } else { await_settings(job, rpc).await }
+}
+
+async fn add_missing(
+    job: &Job,
+    rpc: &Rpc,
+    backup: &Stored,
+    (order, options): (&RestoreOrder, BackupOptions),
+    is_search: bool,
+) -> Result<()> {
     let wants_users = !is_search || order.adds_users;
     if !wants_users {
         note_if_open(job, rpc, backup).await?;
@@ -60,34 +72,32 @@ pub(super) async fn restore(
     }
     settings.retain(|_| options.adds_settings);
     let users = if wants_users { missing_users(job, saved, &existing, order).await } else { Vec::new() };
-    let has_settings = !settings.is_empty() && !order.is_dry_run;
     for edits in [users, settings].concat().chunks(EDITS_MAX).filter(|_| !order.is_dry_run) {
         rpc.call::<Accounts::EditRecords>(Target::Local, edits.to_vec()).await?;
-    }
-    if has_settings {
-        await_settings(job, rpc).await?;
     }
     Ok(())
 }
 
-/// Waits until the members use the restored settings, so that none serves a restored block that a denylist has.
+/// Waits until the members use the settings of the cluster, so that none serves a restored block that a denylist has.
 async fn await_settings(job: &Job, rpc: &Rpc) -> Result<()> {
     rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
-    let end = job.clock.now().mono + LISTS_AWAITED_MAX;
-    loop {
-        // Each member loads its settings for this report.
-        let report = rpc.call::<Cluster::ChangeDenylist>(Target::Local, (Denylist::default(), true)).await?;
-        if !report.downloading.is_empty() && job.clock.now().mono < end {
-            sleep(&*job.clock, Duration::from_secs(1)).await;
-            continue;
-        }
-        let unapplied =
-            report.unapplied.iter().map(|member| member.peer).filter(|_| report.list != Denylist::default());
-        for peer in BTreeSet::from_iter(unapplied.chain(report.downloading)) {
-            job.note(format!("the peer {peer} does not obey all of the denylist, and can serve restored content that it has (see `ipfs-cluster-ctl deny ls` and `health`)")).await;
-        }
-        return Ok(());
+    // Each member loads its settings for this report.
+    let ask = || rpc.call::<Cluster::ChangeDenylist>(Target::Local, (Denylist::default(), true));
+    let mut report = ask().await?;
+    if !report.downloading.is_empty() {
+        job.note("waiting up to a minute for the denylists that the cluster subscribes to").await;
     }
+    let end = job.clock.now().mono + LISTS_AWAITED_MAX;
+    while !report.downloading.is_empty() && job.clock.now().mono < end {
+        sleep(&*job.clock, Duration::from_secs(1)).await;
+        report = ask().await?;
+    }
+    let unapplied = report.unapplied.iter().map(|member| member.peer).filter(|_| report.list != Denylist::default());
+    for peer in BTreeSet::from_iter(unapplied.chain(report.downloading)) {
+        let problem = "does not obey all of the denylist, and can serve restored content that it names";
+        job.note(format!("the peer {peer} {problem} (see `ipfs-cluster-ctl deny ls`)")).await;
+    }
+    Ok(())
 }
 
 /// For a restore without users: says so if the cluster of the backup can have had some, and this one needs no login.

@@ -94,6 +94,13 @@ impl Rules {
         denial.iter().flat_map(|rule| &rule.subjects).filter_map(verdict).any(|verdict| verdict.allows)
     }
 
+    /// Whether a hash in this list stands for one of these.
+    pub(super) fn has_hash_of_any(&self, subjects: &[Subject]) -> bool {
+        subjects.iter().any(|subject| {
+            matches!(subject, Subject::Path { root: Some(root), names, .. } if !self.hashed_rules(root, names).is_empty())
+        })
+    }
+
     /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
     pub(super) fn parse(input: impl Read, invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
         let text = decode(input).map_err(|error| error.to_string())?;

@@ -81,6 +81,14 @@ pub(super) fn check(entries: &Denylist) -> Result<(), ConnectorError> {
         .map_or(Ok(()), |url| Err(ConnectorError::Invalid(format!("{url:?} is no HTTP or HTTPS URL"))))
 }
 
+fn is_exception(line: &str) -> bool {
+    line.starts_with(['!', '+', '-'])
+}
+
+fn parse(lines: &[&str]) -> Rules {
+    Rules::parse(lines.join("\n").as_bytes(), &mut |_, _| {}).unwrap_or_default()
+}
+
 /// A file can have such a rule, but it would not deny what its author means.
 fn likely_mistake(rule: &str) -> Option<&'static str> {
     let is_content = |text: &str| cluster_types::IpfsPath::parse_argument(text).is_ok();
@@ -92,7 +100,7 @@ fn likely_mistake(rule: &str) -> Option<&'static str> {
         Some("remove the query or the fragment of the URL; in a name, write %3F or %23")
     } else {
         let is_cid = |name: &str| name.parse::<cid::Cid>().is_ok();
-        let is_rootless = |subject: &Subject| matches!(subject, Subject::Path { root: None, names, .. } if names.split('/').take(2).any(is_cid));
+        let is_rootless = |subject: &Subject| matches!(subject, Subject::Path { root: None, names, .. } if names.split('/').any(is_cid));
         Rule::parse(first)
             .is_ok_and(|rule| rule.subjects.iter().any(is_rootless))
             .then_some("a path with a CID begins with /ipfs/")
@@ -105,8 +113,8 @@ impl Shared {
         let rules = saved.list.map(|list| {
             // The entries have no order, so exceptions win.
             let mut lines = Vec::from_iter(list.rules.iter().map(String::as_str));
-            lines.sort_by_key(|line| line.starts_with(['!', '+', '-']));
-            Rules::parse(lines.join("\n").as_bytes(), &mut |_, _| {}).unwrap_or_default()
+            lines.sort_by_key(|line| is_exception(line));
+            parse(&lines)
         });
         let urls = saved.list.map(|list| list.subscriptions.clone());
         Self { saved, rules, urls, folder: node_folder.join("subscriptions"), downloads: RwLock::default() }
@@ -114,8 +122,15 @@ impl Shared {
 
     /// An exception wins, so a new rule for what it allows would deny nothing.
     pub(super) fn check_no_exception(&self, entries: &Denylist) -> Result<(), ConnectorError> {
-        let rules = self.rules.get();
-        entries.rules.iter().find(|rule| rules.allows_subject_of(rule)).map_or(Ok(()), |rule| {
+        let list = self.saved.list.get();
+        let exceptions = list.rules.iter().chain(&entries.rules).filter(|line| is_exception(line));
+        let exceptions = Vec::from_iter(exceptions.map(String::as_str));
+        let allowed = Vec::from_iter(exceptions.iter().flat_map(|line| Rule::parse(line)).flat_map(|it| it.subjects));
+        let rules = parse(&exceptions);
+        let is_void = |rule: &&String| {
+            !is_exception(rule) && (rules.allows_subject_of(rule) || parse(&[rule]).has_hash_of_any(&allowed))
+        };
+        entries.rules.iter().find(is_void).map_or(Ok(()), |rule| {
             Err(ConnectorError::Invalid(format!(
                 "an exception would win over {rule:?}: find it with `ipfs-cluster-ctl deny ls`, and remove it"
             )))

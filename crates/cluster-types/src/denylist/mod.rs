@@ -68,8 +68,8 @@ impl Denylist {
     ///
     /// # Errors
     /// The first of these that it does not have.
-    pub fn matching<'a>(&'a self, asked: &'a Self) -> Result<Self, &'a String> {
-        let meanings = |list: &Self| BTreeSet::from_iter(list.rules.iter().map(|rule| meaning(rule)));
+    pub fn matching<'a>(&'a self, asked: &'a Self) -> Result<Self, &'a str> {
+        let meanings = |list: &'a Self| BTreeSet::from_iter(list.rules.iter().map(|rule| meaning(rule)));
         let known = meanings(self);
         let unknown = asked.rules.iter().filter(|rule| !known.contains(&meaning(rule)));
         if let Some(unknown) = unknown.chain(asked.subscriptions.difference(&self.subscriptions)).next() {
@@ -114,8 +114,8 @@ impl Denylist {
 }
 
 /// An earlier version can have accepted an entry that is no rule.
-fn meaning(entry: &str) -> Result<Rule, String> {
-    Rule::parse(entry).map_err(|_| entry.to_owned())
+fn meaning(entry: &str) -> Result<Rule, &str> {
+    Rule::parse(entry).or(Err(entry))
 }
 
 #[cfg(test)]
@@ -150,7 +150,7 @@ mod tests {
         for group in &groups {
             group.chunks(1).for_each(|one| assert_eq!(all.matching(&list(one)), Ok(list(group))));
         }
-        assert_eq!(all.matching(&list(&[v0.into(), "/b".into()])), Err(&"/b".to_owned()));
+        assert_eq!(all.matching(&list(&[v0.into(), "/b".into()])), Err("/b"));
         assert_eq!(all.including(&list(&[format!("{v1}/a%20b")])), [&groups[7][0]]);
         let unescaped = list(&[format!("{v0}/Track #1: a=b.mp3 # why")]);
         assert_eq!(unescaped.including(&list(&[format!("{v0}/Track%20%231:%20a=b.mp3")])).len(), 1);

@@ -40,12 +40,16 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
     {
         assert_ne!(peers[0].ctl(&[&["deny"], wrong].concat()).code, 0, "{wrong:?}");
     }
+    assert_ne!(peers[0].ctl(&["deny", "add", &format!("!{cid}"), &cid]).code, 0);
     deny(&peers[0], &["add", &format!("!{cid}")]);
+    let naming = dag::hash::Naming::default();
+    let hashed = format!("//{}", naming.cid(dag::DAG_PB, cid.as_bytes()));
     for ineffective in [
         format!("{cid} {cid}"),
         format!("/ipfs/{cid}/?download=true"),
         format!("/{cid}"),
-        format!("/ipsf/{cid}"),
+        format!("/gateway/ipfs/{cid}"),
+        hashed,
         format!("/ipfs/{cid}"),
     ] {
         assert_ne!(peers[0].ctl(&["deny", "add", &ineffective]).code, 0, "{ineffective}");
