@@ -111,8 +111,10 @@ impl Worker for Schedule {
         let config = this.config.get();
         let history = this.history(&config);
         // The jobs can all run at other peers from now on.
-        if this.parts.settings.is_set(SETTING) {
-            history.take_from_former().await?;
+        if this.parts.settings.is_set(SETTING)
+            && let Err(error) = history.take_from_former().await
+        {
+            tracing::warn!(%error, "cannot move the results of earlier backup jobs to the location of the cluster, retrying");
         }
         let remembered = history.read().await?;
         update_metrics(this, &remembered, &history.place);

@@ -24,15 +24,15 @@
 //! Only a folder that turns from a key of one peer into a setting, or back, [takes](History::take_from_former) the results of its jobs along.
 //! Otherwise the result of a check is never carried over. What it has found counts at other places too, until these have made a later one.
 
+mod remembered;
+mod survey;
+
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
-use crate::job::Job;
-use crate::manifest::{self, EARLY, Flaw, MANIFEST, STARTED, Stored, time_of};
-use crate::pack;
+use crate::manifest::{self, EARLY, MANIFEST, Stored};
 use cluster_types::account::{RecordEdits, Records};
 use cluster_types::backup::{Backup, BackupState, Restorable};
 use cluster_types::{GoDuration, PeerId, Timestamp};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -206,151 +206,6 @@ impl Kind {
     }
 }
 
-impl Remembered {
-    /// The backups at a location, the oldest first.
-    pub(crate) fn made<'a>(&'a self, place: &str) -> Vec<(&'a str, Made)> {
-        let of_place = |(key, made): (&'a str, Made)| Some((key.strip_suffix(place)?.strip_suffix('/')?, made));
-        let mut all = Vec::from_iter(self.below(MADE).filter_map(of_place));
-        all.sort_by_key(|(_, made)| made.sequence);
-        all
-    }
-
-    /// When the last finished backup began, and how many of its pins lack content.
-    pub(crate) fn last_finished(&self, place: &str) -> Option<(Timestamp, u64)> {
-        self.made(place).into_iter().rev().find_map(|(id, made)| time_of(id).zip(made.pins_incomplete))
-    }
-
-    /// When the last finished backup began that was not early.
-    pub(crate) fn last_regular(&self, place: &str) -> Option<Timestamp> {
-        let is_regular = |made: &Made| made.pins_incomplete.is_some() && !made.is_early;
-        self.made(place).into_iter().rfind(|(_, made)| is_regular(made)).and_then(|(id, _)| time_of(id))
-    }
-
-    pub(crate) fn upkeep(&self, place: &str) -> Option<Timestamp> {
-        self.get(&key_at(place, "upkeep"))
-    }
-
-    /// When the last complete backup began.
-    pub(crate) fn last_complete(&self, place: &str) -> Option<Timestamp> {
-        let is_complete = |made: &Made| made.pins_incomplete == Some(0) && !made.is_incomplete;
-        self.made(place).into_iter().rfind(|(_, made)| is_complete(made)).and_then(|(id, _)| time_of(id))
-    }
-
-    /// All plans, by their places.
-    pub(crate) fn plans(&self) -> impl Iterator<Item = (&str, Plan)> {
-        self.below(AT).filter_map(|(key, plan)| Some((key.strip_suffix("/plan")?, plan)))
-    }
-
-    pub(crate) fn plan(&self, place: &str) -> Option<Plan> {
-        self.get(&key_at(place, "plan"))
-    }
-
-    pub(crate) fn checked(&self, place: &str) -> Option<Checked> {
-        self.get(&key_at(place, "checked"))
-    }
-
-    pub(crate) fn vanished(&self, place: &str) -> Vec<String> {
-        self.get(&key_at(place, "vanished")).unwrap_or_default()
-    }
-
-    /// The last check of each place.
-    pub(crate) fn checks(&self) -> impl Iterator<Item = Checked> {
-        self.below(AT).filter(|(key, _)| key.ends_with("/checked")).map(|(_, checked)| checked)
-    }
-
-    /// The backups that the last check at a place has found damaged, and those of its location that a later one has, at any place.
-    pub(crate) fn damaged_at(&self, place: &str, is_there: impl Fn(&str) -> bool) -> BTreeSet<String> {
-        let own = self.checked(place).unwrap_or_default();
-        let later = self.checks().filter(|other| other.number >= own.number).flat_map(|other| other.damaged);
-        later.filter(|id| is_there(id)).chain(own.damaged).collect()
-    }
-
-    pub(crate) fn suspects(&self, place: &str) -> BTreeSet<String> {
-        self.get(&key_at(place, "suspect")).unwrap_or_default()
-    }
-
-    /// Those of all places. No two locations have packs with the same name, unless one is a copy.
-    pub(crate) fn all_suspects(&self) -> BTreeSet<String> {
-        self.below::<Vec<String>>(AT)
-            .filter(|(key, _)| key.ends_with("/suspect"))
-            .flat_map(|(_, packs)| packs)
-            .collect()
-    }
-
-    pub(crate) fn failure(&self, place: &str, kind: Kind) -> Option<String> {
-        self.get(&key_at(place, kind.name()))
-    }
-
-    /// Whether the backups have the content of a pin without a copy.
-    pub(crate) fn has_restorable(&self) -> bool {
-        self.0.contains_key(Restorable::KEY)
-    }
-
-    pub(crate) fn restore(&self) -> Option<Timestamp> {
-        self.get(RESTORE)
-    }
-
-    /// The backup of a restore that has not ended. Later ones can lack its pins.
-    pub(crate) fn restore_of(&self) -> Option<String> {
-        self.get(RESTORE_OF)
-    }
-
-    /// Where the cluster has finished its latest backup, by the dates.
-    fn latest_place(&self) -> Option<String> {
-        let finished = self.below::<Made>(MADE).filter(|(_, made)| made.pins_incomplete.is_some());
-        Some(finished.last()?.0.rsplit_once('/')?.1.to_owned())
-    }
-
-    /// The last finished backup at a place.
-    fn last_made(&self, place: &str) -> Option<Made> {
-        self.made(place).into_iter().map(|(_, made)| made).rfind(|made| made.pins_incomplete.is_some())
-    }
-
-    /// Of these places, the first that has the latest finished backup.
-    pub(crate) fn latest_of<'a>(&self, places: &'a [String]) -> Option<&'a String> {
-        let numbered = places.iter().rev().filter_map(|place| Some((self.last_made(place)?.sequence, place)));
-        numbered.max_by_key(|(sequence, _)| *sequence).map(|(_, place)| place)
-    }
-
-    fn has_made(&self, id: &str) -> bool {
-        self.records_of(id).any(|made| !made.is_found)
-    }
-
-    /// The latest finished one of these backups.
-    fn latest_among<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Option<Latest> {
-        let finished = |id| Some((self.records_of(id).find(|made| made.pins_incomplete.is_some())?.sequence, id));
-        ids.filter_map(finished).max().map(|(sequence, id)| self.as_latest(id, sequence))
-    }
-
-    fn as_latest(&self, id: &str, sequence: u64) -> Latest {
-        Latest { sequence, series: self.records_of(id).map(|made| made.series).next(), places: self.places_of(id) }
-    }
-
-    fn records_of(&self, id: &str) -> impl Iterator<Item = Made> {
-        self.keys_of(id).filter_map(|key| self.get(key))
-    }
-
-    fn places_of(&self, id: &str) -> Vec<String> {
-        self.keys_of(id).filter_map(|key| Some(key.rsplit_once('/')?.1.to_owned())).collect()
-    }
-
-    /// The records of a backup. Peers can reach one location as several places.
-    fn keys_of(&self, id: &str) -> impl Iterator<Item = &String> {
-        let prefix = format!("{MADE}{id}/");
-        self.0.range(prefix.clone()..).map(|(key, _)| key).take_while(move |key| key.starts_with(&prefix))
-    }
-
-    fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        serde_json::from_slice(self.0.get(key)?).ok()
-    }
-
-    fn below<T: DeserializeOwned>(&self, prefix: &'static str) -> impl Iterator<Item = (&str, T)> {
-        self.0
-            .iter()
-            .filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, serde_json::from_slice(value).ok()?)))
-    }
-}
-
 impl<M: Memory> History<M> {
     pub(crate) async fn read(&self) -> Result<Remembered> {
         self.memory.read().await.map(Remembered)
@@ -391,66 +246,10 @@ impl<M: Memory> History<M> {
         Ok(self.inherited.is_some() || self.own_places(&remembered).iter().any(has_any))
     }
 
-    /// Lists the backups. A job writes its record before its first object and after its manifest, and removes it before them. So
-    /// one that runs meanwhile looks neither foreign nor vanished.
-    pub(crate) async fn survey(&self, bucket: &Bucket) -> Result<Survey> {
-        let before = self.read().await?;
-        let mut backups = manifest::list(bucket).await?;
-        let after = self.read().await?;
-        let is_known = |id: &str| after.keys_of(id).next().is_some();
-        let is_listed = |id: &str| backups.iter().any(|backup| backup.id == id && backup.manifest.is_some());
-        let latest = backups.iter().rfind(|backup| backup.manifest.is_some() && is_known(&backup.id));
-        let latest = latest.map(|it| after.as_latest(&it.id, it.sequence()));
-        let mut latest = match latest {
-            // A move can bring the packs first, and the folder of the backups can be lost before it.
-            None if after.last_finished(&self.place).is_none() => {
-                let packs = pack::list(bucket, pack::FOLDER, pack::SUFFIX).await?;
-                after.latest_among(packs.keys().filter_map(|name| pack::job_of(name))).unwrap_or_default()
-            }
-            latest => latest.unwrap_or_default(),
-        };
-        let mut places = self.own_places(&after);
-        places.extend(latest.places.iter().filter(|place| **place != self.place).cloned());
-        if latest.places.contains(&self.place) {
-            latest.places = vec![self.place.clone()];
-        }
-        let vanished = places.iter().flat_map(|place| {
-            let mut made = before.made(place);
-            made.retain(|(id, made)| latest.counts(place, made) && after.places_of(id).contains(place));
-            made.into_iter().filter(|(id, made)| made.pins_incomplete.is_some() && !is_listed(id))
-        });
-        let vanished = BTreeSet::from_iter(vanished.map(|(id, made)| (made.sequence, id)));
-        let vanished = Vec::from_iter(vanished.into_iter().map(|(sequence, id)| (id.to_owned(), sequence)));
-        for backup in backups.iter_mut().filter(|backup| vanished.iter().any(|(id, _)| *id == backup.id)) {
-            backup.manifest = Some(Err(Flaw::Missing));
-        }
-        let is_inherited = |backup: &Stored| {
-            self.inherited.is_some_and(|at| at.trunc_secs() == backup.summary().started_at.trunc_secs())
-        };
-        let is_owned = |id: &str| after.has_made(id) || after.places_of(id).iter().any(|place| self.is_own(place));
-        let mut claims = Vec::from_iter(&backups);
-        claims.retain(|backup| !after.records_of(&backup.id).any(|made| made.is_tentative));
-        let is_ours = match claims.last() {
-            // A takeover that has written nothing has only found it.
-            Some(latest) if latest.sequence() > 0 => after.has_made(&latest.id),
-            _ => {
-                claims.iter().all(|backup| backup.manifest.is_none())
-                    || claims.iter().any(|backup| is_inherited(backup) || is_owned(&backup.id))
-            }
-        };
-        let foreign = claims.last().filter(|_| !is_ours).map(|backup| backup.id.clone());
-        // Of all places, because the backups of another one can be copied here later.
-        let remembered = after.below::<Made>(MADE).map(|(_, made)| made.sequence).max();
-        let next_sequence = backups.last().map(Stored::sequence).max(remembered).unwrap_or(0) + 1;
-        let series = latest.series.or_else(|| after.made(&self.place).pop().map(|(_, made)| made.series));
-        let series = series.unwrap_or(next_sequence);
-        Ok(Survey { backups, vanished, foreign, next_sequence, series, places, latest })
-    }
-
     /// Moves the results of jobs here from the former place, if that is this location. Call this before a job that replaces any.
     pub(crate) async fn take_from_former(&self) -> Result<()> {
         let Some(former) = &self.former else { return Ok(()) };
-        let names = ["checked", "vanished", "suspect"].into_iter().chain(Kind::ALL.map(Kind::name));
+        let names = ["checked"].into_iter().chain(problem_names());
         let remembered = self.read().await?;
         let found = Vec::from_iter(names.filter_map(|name| Some((name, remembered.0.get(&key_at(former, name))?))));
         let both = remembered.last_made(former).zip(remembered.last_made(&self.place));
@@ -514,8 +313,7 @@ impl<M: Memory> History<M> {
         edits.extend([edit(key_at(&self.place, "checked"), checked)]);
         // Nothing else would ever end the problems of a place without backups.
         for place in survey.places[1..].iter().filter(|place| remembered.last_finished(place).is_none()) {
-            let names = ["suspect", "vanished"].into_iter().chain(Kind::ALL.map(Kind::name));
-            edits.extend(names.map(|name| (key_at(place, name), None)));
+            edits.extend(problem_names().map(|name| (key_at(place, name), None)));
         }
         let suspects = survey.places.iter().flat_map(|place| remembered.suspects(place));
         edits.extend([self.suspects(suspects.collect())]);
@@ -685,61 +483,9 @@ impl<M: Memory> History<M> {
     }
 }
 
-impl Survey {
-    /// Those of its backups that checks have found damaged.
-    pub(crate) fn damaged(&self, remembered: &Remembered) -> Vec<String> {
-        let is_listed = |id: &str| self.backups.iter().any(|backup| backup.id == id);
-        Vec::from_iter(remembered.damaged_at(&self.places[0], is_listed))
-    }
-
-    /// Tells the job of a damaged backup that no check has found yet.
-    pub(crate) fn note_damage(&self, job: &Job, remembered: &Remembered) {
-        let mut known = self.damaged(remembered);
-        known.extend(self.vanished.iter().map(|(id, _)| id.clone()));
-        let is_new = |it: &&Stored| it.summary().state == BackupState::Damaged && !known.contains(&it.id);
-        if let Some(backup) = self.backups.iter().find(is_new) {
-            job.met_damage(format!("the backup {} is damaged", backup.id));
-        }
-    }
-
-    /// All backups in their order. Those that have vanished are damaged.
-    pub(crate) fn summaries(&self) -> Vec<Backup> {
-        let is_listed = |id: &String| self.backups.iter().any(|backup| backup.id == *id);
-        let gone = self.vanished.iter().filter(|(id, _)| !is_listed(id)).map(|(id, sequence)| {
-            let backup = Stored { id: id.clone(), objects: BTreeMap::new(), manifest: Some(Err(Flaw::Missing)) };
-            (*sequence, backup.summary())
-        });
-        let mut all = Vec::from_iter(self.backups.iter().map(|it| (it.sequence(), it.summary())).chain(gone));
-        all.sort_by_key(|(sequence, _)| *sequence);
-        all.into_iter().map(|(_, backup)| backup).collect()
-    }
-
-    pub(crate) fn is_ours(&self) -> bool {
-        self.foreign.is_none()
-    }
-
-    pub(crate) async fn check_is_ours(&self, bucket: &Bucket) -> Result<()> {
-        let Some(latest) = &self.foreign else { return Ok(()) };
-        let started = bucket.get(&manifest::path(latest, STARTED)).await.ok().flatten().unwrap_or_default();
-        let peer = str::from_utf8(&started).ok().and_then(|text| text.parse::<PeerId>().ok());
-        Err(Error::Invalid(format!(
-            "{} belongs to another cluster: this one has not made its latest backup, {}{}. Choose another location. If that \
-             cluster is gone, or this one has lost its datastore, restore what you need, and run `ipfs-cluster-ctl backup create \
-             --take-over`",
-            bucket.location,
-            latest,
-            peer.map(|peer| format!(", which is from the peer {peer}")).unwrap_or_default()
-        )))
-    }
-
-    /// The vanished backups that a restore would have chosen instead of this one: by the order, or by the dates until a time.
-    pub(crate) fn vanished_after(&self, backup: &Stored, until: Option<Timestamp>) -> impl Iterator<Item = &String> {
-        let is_later = move |(id, sequence): &&(String, u64)| match until {
-            Some(until) => *id > backup.id && time_of(id).is_some_and(|time| time <= until),
-            None => *sequence > backup.sequence(),
-        };
-        self.vanished.iter().filter(is_later).map(|(id, _)| id)
-    }
+/// The records of a place that stand for problems, next to the result of its check.
+fn problem_names() -> impl Iterator<Item = &'static str> {
+    ["suspect", "vanished"].into_iter().chain(Kind::ALL.map(Kind::name))
 }
 
 fn made_key(id: &str, place: &str) -> String {
