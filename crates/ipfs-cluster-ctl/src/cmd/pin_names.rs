@@ -13,15 +13,23 @@ pub(super) type Named = BTreeMap<Cid, String>;
 
 /// Replaces the arguments that are the name of exactly one pin. The command reports any other that is no CID.
 pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Named, Failure> {
+    let named = replace_names(client, command).await?;
+    if !named.is_empty() {
+        let changes = matches!(command, Command::Pin(Pin::Rm(_) | Pin::Set(_) | Pin::Update(_)));
+        refuse_other_meanings(client, &named, changes).await?;
+    }
+    Ok(named)
+}
+
+async fn replace_names(client: &Client, command: &mut Command) -> Result<Named, Failure> {
     let mut named = Named::new();
-    let changes = matches!(command, Command::Pin(Pin::Rm(_) | Pin::Set(_) | Pin::Update(_)));
     let texts = match command {
         Command::Cat(source) | Command::Ls(source) => {
-            return resolve_path(client, &mut source.path).await.map(|()| named);
+            return resolve_path(client, &mut source.path).await;
         }
         Command::Get(get) => {
             get.typed.clone_from(&get.source.path);
-            return resolve_path(client, &mut get.source.path).await.map(|()| named);
+            return resolve_path(client, &mut get.source.path).await;
         }
         Command::Status(status) => &mut status.cids[..],
         Command::Pin(Pin::Set(set)) => &mut set.cids[..],
@@ -35,9 +43,6 @@ pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Na
     };
     for text in texts {
         if let Some(cid) = find(client, text).await? {
-            if changes {
-                refuse_other_meanings(client, text, cid).await?;
-            }
             named.insert(cid, text.clone());
             *text = cid.to_string();
         }
@@ -45,40 +50,42 @@ pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Na
     Ok(named)
 }
 
-/// A search knows only one name of each CID. The user can mean another request, or a followed name.
-async fn refuse_other_meanings(client: &Client, name: &str, found: Cid) -> Result<(), Failure> {
-    let path = followed_path(&format!("/ipns/{name}")).unwrap_or_default();
-    let other_meaning = |request: &cluster_types::Pin| match Followed::of(&request.options, &path) {
-        Some(_) => Some(path.clone()),
-        None => (request.options.name == name && request.cid != found).then(|| request.cid.to_string()),
+/// A search knows only one name of each CID. The user can mean another request, or in a change a followed name.
+async fn refuse_other_meanings(client: &Client, named: &Named, changes: bool) -> Result<(), Failure> {
+    let path_of = |name: &String| followed_path(&format!("/ipns/{name}")).filter(|_| changes);
+    let names = Vec::from_iter(named.iter().map(|(found, name)| (found, name, path_of(name))));
+    let conflict = |request: &cluster_types::Pin| {
+        names.iter().find_map(|(found, name, path)| {
+            let followed = path.as_ref().filter(|path| Followed::of(&request.options, path).is_some()).cloned();
+            let is_namesake = request.options.name == **name && request.cid != **found;
+            let other = followed.or_else(|| is_namesake.then(|| request.cid.to_string()))?;
+            Some(format!("{name:?} can mean {found} or {other}: give one of these"))
+        })
     };
     let mut entries = client.export().await?;
     while let Some(entry) = entries.try_next().await? {
-        let other = match &entry {
-            StateEntry::Pin(pin) => other_meaning(pin),
-            StateEntry::Requests(requests) => requests.by_owner.values().find_map(other_meaning),
+        let conflict = match &entry {
+            StateEntry::Pin(pin) => conflict(pin),
+            StateEntry::Requests(requests) => requests.by_owner.values().find_map(conflict),
             _ => None,
         };
-        if let Some(other) = other {
-            return Err(Failure::local(
-                "looking for the pin",
-                format!("{name:?} can mean {found} or {other}: give one of these"),
-            ));
+        if let Some(reason) = conflict {
+            return Err(Failure::local("looking for the pin", reason));
         }
     }
     Ok(())
 }
 
 /// A name can have slashes itself, so all of the text comes first.
-async fn resolve_path(client: &Client, path: &mut String) -> Result<(), Failure> {
+async fn resolve_path(client: &Client, path: &mut String) -> Result<Named, Failure> {
     if let Some(cid) = find(client, path).await? {
-        *path = cid.to_string();
-    } else if let Some((name, below)) = path.split_once('/').filter(|_| !path.contains("://"))
-        && let Some(cid) = find(client, name).await?
-    {
-        *path = format!("{cid}/{below}");
+        return Ok([(cid, std::mem::replace(path, cid.to_string()))].into());
     }
-    Ok(())
+    let Some((name, below)) = path.split_once('/').filter(|_| !path.contains("://")) else { return Ok(Named::new()) };
+    let Some(cid) = find(client, name).await? else { return Ok(Named::new()) };
+    let named = [(cid, name.to_owned())].into();
+    *path = format!("{cid}/{below}");
+    Ok(named)
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Cid>, Failure> {

@@ -67,7 +67,7 @@ fn proc_no_api_ignores_the_owner_of_a_removal() {
 }
 
 #[test]
-fn proc_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
+fn proc_a_read_or_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
     let [member] = cluster("crdt");
     let [ada, ann, bob] = member.add_team();
     member.upload(&bob, "name=lib", b"common");
@@ -76,6 +76,10 @@ fn proc_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_name() {
     let remove =
         |user| member.peer.ctl(&["--force-http", "--basic-auth", &format!("{user}:secret"), "pin", "rm", "nightly"]);
 
+    for command in ["cat", "verify"] {
+        let run = member.peer.ctl(&["--force-http", "--basic-auth", "ada:secret", command, "nightly"]);
+        assert!(run.code != 0 && run.stderr.contains("can mean"), "{run:?}");
+    }
     assert!(remove("ada").stderr.contains("can mean") && member.cids(&ann).len() == 1);
     assert!(remove("ann").code == 0 && member.cids(&ann).is_empty());
 }
