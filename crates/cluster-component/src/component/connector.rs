@@ -259,7 +259,8 @@ pub trait IpfsConnector: Component {
     /// When one of them would deny nothing.
     fn check_denylist(&self, _entries: &cluster_types::denylist::Denylist) -> Result<(), ConnectorError> {
         Err(ConnectorError::Invalid(
-            "the IPFS daemon of this peer obeys only its own denylists: add the rule there".into(),
+            "the IPFS daemon of this peer obeys only its own denylists: run this at a member with an embedded node, if there is one, \
+             and add the rule to each Kubo, after any purge".into(),
         ))
     }
 

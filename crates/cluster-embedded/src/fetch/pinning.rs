@@ -158,7 +158,7 @@ impl Node {
         } else if self.sources.outside.as_ref().is_none_or(|host| host.connected().is_empty())
             && self.config.swarm.routers.is_empty()
         {
-            "no member has it, and this peer is not connected to the IPFS network"
+            "no member has sent it, and this peer is not connected to the IPFS network"
         } else {
             "no peer that was asked has it"
         };

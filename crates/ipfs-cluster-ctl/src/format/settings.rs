@@ -30,7 +30,7 @@ impl Text for cluster_types::purge::Purged {
             error => format!("FAILED: {error}"),
         };
         let unnamed = (self.kept_blocks > 0 && self.kept_by.is_empty())
-            .then(|| "the trash, an upload or an unfinished pin".to_owned());
+            .then(|| "the trash, an upload, an unfinished pin or the mutable file system".to_owned());
         let keepers =
             self.kept_by.iter().map(ToString::to_string).chain(unnamed).map(|root| format!("    > kept for {root}\n"));
         one_line(&format!("{peer} | {result}")) + &String::from_iter(keepers)
