@@ -13,10 +13,15 @@ pub(super) type Named = BTreeMap<Cid, String>;
 
 /// Replaces the arguments that are the name of exactly one pin. The command reports any other that is no CID.
 pub(super) async fn resolve(client: &Client, command: &mut Command) -> Result<Named, Failure> {
+    let typed = match command {
+        Command::Cat(source) | Command::Ls(source) => source.path.clone(),
+        Command::Get(get) => get.source.path.clone(),
+        _ => String::new(),
+    };
     let named = replace_names(client, command).await?;
     if !named.is_empty() {
         let changes = matches!(command, Command::Pin(Pin::Rm(_) | Pin::Set(_) | Pin::Update(_)));
-        refuse_other_meanings(client, &named, changes).await?;
+        refuse_other_meanings(client, &named, &typed, changes).await?;
     }
     Ok(named)
 }
@@ -50,14 +55,16 @@ async fn replace_names(client: &Client, command: &mut Command) -> Result<Named, 
     Ok(named)
 }
 
-/// A search knows only one name of each CID. The user can mean another request, or in a change a followed name.
-async fn refuse_other_meanings(client: &Client, named: &Named, changes: bool) -> Result<(), Failure> {
+/// A search knows only one name of each CID. The user can mean another request, or in a change a followed name. A `typed` path can
+/// begin with another name too, because names can have slashes.
+async fn refuse_other_meanings(client: &Client, named: &Named, typed: &str, changes: bool) -> Result<(), Failure> {
     let path_of = |name: &String| followed_path(&format!("/ipns/{name}")).filter(|_| changes);
     let names = Vec::from_iter(named.iter().map(|(found, name)| (found, name, path_of(name))));
     let conflict = |request: &cluster_types::Pin| {
         names.iter().find_map(|(found, name, path)| {
             let followed = path.as_ref().filter(|path| Followed::of(&request.options, path).is_some()).cloned();
-            let is_namesake = request.options.name == **name && request.cid != **found;
+            let own = &request.options.name;
+            let is_namesake = if own == *name { request.cid != **found } else { begins_with(typed, own) };
             let other = followed.or_else(|| is_namesake.then(|| request.cid.to_string()))?;
             Some(format!("{name:?} can mean {found} or {other}: give one of these"))
         })
@@ -74,6 +81,10 @@ async fn refuse_other_meanings(client: &Client, named: &Named, changes: bool) ->
         }
     }
     Ok(())
+}
+
+fn begins_with(path: &str, name: &str) -> bool {
+    !name.is_empty() && path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// A name can have slashes itself, so all of the text comes first.

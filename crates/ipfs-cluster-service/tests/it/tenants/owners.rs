@@ -85,6 +85,22 @@ fn proc_a_read_or_a_removal_by_name_fails_if_a_request_for_another_cid_has_that_
 }
 
 #[test]
+fn proc_a_path_that_can_begin_with_two_names_is_refused() {
+    let [member] = cluster("crdt");
+    let [ada, ann, bob] = member.add_team();
+    member.upload(&ada, "name=site", b"first");
+    member.upload(&ann, "name=site/index.html", b"second");
+    member.upload(&bob, "name=lib", b"third");
+    member.upload(&ada, "name=site/v2", b"third");
+    let cat = |path| member.peer.ctl(&["--force-http", "--basic-auth", "ada:secret", "cat", path]);
+
+    for path in ["site/index.html", "site/v2", "site/v2/a"] {
+        assert!(cat(path).stderr.contains("can mean"), "{path}");
+    }
+    assert_eq!(cat("site").stdout, "first");
+}
+
+#[test]
 fn proc_of_changes_by_one_name_that_each_take_it_away_only_one_succeeds() {
     let [member] = cluster("crdt");
     let [ada, ann, _] = member.add_team();
