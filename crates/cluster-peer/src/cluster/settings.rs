@@ -49,7 +49,9 @@ pub(super) enum Unanswered {
 impl Unanswered {
     pub(super) const fn reason(self) -> &'static str {
         match self {
-            Self::Silent => "it does not answer, and takes the settings when it is back",
+            Self::Silent => {
+                "it does not answer, and takes the settings when it is back, unless it has other changes of them that win"
+            }
             Self::Unable => {
                 "it uses only its service.json: it is a Go peer or an earlier build, or does not trust this peer"
             }
