@@ -6,7 +6,7 @@ use crate::datastore::Store;
 use crate::folder::Folder;
 use crate::generation::Generation;
 use crate::identity::Identity;
-use crate::state::{forget_statuses, note_left};
+use crate::state::{forget_statuses, note_joined, note_left};
 use crate::wiring::{self, Base, Wired};
 use cluster_component::component::Consensus;
 use cluster_component::errors::{ConsensusError, NetError, StartError};
@@ -227,6 +227,12 @@ impl Node {
         } else {
             self.rpc.call::<ClusterRpc::Join>(Target::Local, address.clone()).await
         };
+        if self.uses_raft
+            && joined.is_ok()
+            && let Err(error) = blocking(|| note_joined(&*self.store))
+        {
+            tracing::error!(%error, "cannot record that this peer has joined: next time, start it with --join again");
+        }
         joined.map_err(|error| {
             if is_first {
                 tracing::error!("bootstrap to {address} failed: {error}");

@@ -458,7 +458,7 @@ pub(crate) fn is_about_users(record: &StateEntry) -> bool {
 /// the rest of the table.
 const LEFT: &[u8] = b"left";
 
-/// This row, in the same table, records that this peer has left or was removed, until it is told to join a cluster.
+/// This row, in the same table, records that this peer has left or was removed, until a cluster has accepted it.
 const OUTSIDE: &[u8] = b"outside";
 
 /// Notes that this raft peer is not a member any more.
@@ -474,15 +474,14 @@ pub(crate) fn note_left(store: &dyn Datastore, was_removed: bool) -> Result<(), 
 /// Whether a raft peer can start. A former member that joins nobody would found an empty cluster, and acknowledge pins
 /// that no other peer gets.
 pub(crate) fn admit_raft_start(store: &dyn Datastore, joins: bool) -> Result<bool, StoreError> {
-    if store.get(Table::RaftMeta, OUTSIDE)?.is_none() {
-        return Ok(true);
-    }
-    if joins {
-        let mut batch = Batch::new();
-        batch.delete(Table::RaftMeta, OUTSIDE);
-        store.write(batch).and_then(|()| store.sync())?;
-    }
-    Ok(joins)
+    Ok(joins || store.get(Table::RaftMeta, OUTSIDE)?.is_none())
+}
+
+/// Notes that a raft cluster has accepted this peer.
+pub(crate) fn note_joined(store: &dyn Datastore) -> Result<(), StoreError> {
+    let mut batch = Batch::new();
+    batch.delete(Table::RaftMeta, OUTSIDE);
+    store.write(batch).and_then(|()| store.sync())
 }
 
 /// Removes what follows from a pinset, and notes what the daemon must keep of it.

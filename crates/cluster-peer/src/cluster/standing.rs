@@ -173,6 +173,8 @@ impl MainCluster {
             // The peer that has said so can be in another cluster.
             inquiry.standing.is_untrusted &= self.refuse_if_expelled(&self.parts.rpc.me()).is_err();
         }
+        // With a leader, only a removal ends the trust.
+        inquiry.standing.is_expelled = inquiry.standing.is_untrusted;
         inquiry.standing.lacks_records = inquiry.received.is_empty() && has_leader();
         inquiry.sponsors = Some(BTreeSet::new());
     }

@@ -358,6 +358,8 @@ async fn proc_a_removed_raft_peer_founds_no_cluster_unless_it_is_cleaned() {
     };
 
     remove(&mut peers, 2);
+    // A join that no member accepts changes nothing.
+    ends(places[2].path(), &["daemon", "--bootstrap", &alone("raft").address]);
     let said = ends(places[2].path(), &["daemon"]);
     assert!(said.contains("--join ADDRESS") && said.contains("state cleanup"), "{said}");
     peers[2] = Peer::start_with(places[2].path(), &["--bootstrap", &places[0].address]);
