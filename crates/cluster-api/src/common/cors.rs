@@ -27,17 +27,27 @@ pub(super) struct Cors {
 }
 
 impl Cors {
-    pub(super) fn new<K: Kind>(config: &ApiConfig<K>) -> Self {
-        let or = |given: &[String], default: &[&str]| -> Vec<String> {
-            if given.is_empty() { default.iter().map(|t| (*t).to_owned()).collect() } else { given.to_vec() }
+    /// As in the reference, an empty list of a file stands for a default. If a key `is_setting`, it allows nothing.
+    pub(super) fn new<K: Kind>(config: &ApiConfig<K>, is_setting: impl Fn(&str) -> bool) -> Self {
+        let or = |key: &str, given: &[String], default: &[&str]| -> Vec<String> {
+            if given.is_empty() && !is_setting(key) {
+                default.iter().map(|t| (*t).to_owned()).collect()
+            } else {
+                given.to_vec()
+            }
         };
         let lower = |list: Vec<String>| -> Vec<String> { list.iter().map(|t| t.to_lowercase()).collect() };
-        let origins = &config.cors_allowed_origins;
-        let headers = lower(or(&config.cors_allowed_headers, &["accept", "content-type", "x-requested-with"]));
+        let any: &[&str] = if config.login.is_strict() { &[] } else { &["*"] };
+        let origins = or("cors_allowed_origins", &config.cors_allowed_origins, any);
+        let headers = lower(or(
+            "cors_allowed_headers",
+            &config.cors_allowed_headers,
+            &["accept", "content-type", "x-requested-with"],
+        ));
         Self {
-            all_origins: origins.is_empty() && !config.login.is_strict() || origins.iter().any(|o| o == "*"),
-            origins: lower(origins.clone()),
-            methods: or(&config.cors_allowed_methods, &["GET", "POST", "HEAD"]),
+            all_origins: origins.iter().any(|o| o == "*"),
+            origins: lower(origins),
+            methods: or("cors_allowed_methods", &config.cors_allowed_methods, &["GET", "POST", "HEAD"]),
             all_headers: headers.iter().any(|h| h == "*"),
             headers,
             exposed: (!config.cors_exposed_headers.is_empty())
@@ -157,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_default_allows_get_from_any_origin() {
-        let cors = Cors::new(&RestApiConfig::default());
+        let cors = Cors::new(&RestApiConfig::default(), |_| false);
         let origin = HeaderValue::from_static("http://page.example");
         let (mut get, mut post) = (HeaderMap::new(), HeaderMap::new());
 
@@ -176,7 +186,7 @@ mod tests {
         let lets_in = |config: &RestApiConfig, method: Method, asked: &[(&'static str, &'static str)]| {
             let headers =
                 asked.iter().map(|(name, value)| ((*name).parse().expect("a name"), HeaderValue::from_static(value)));
-            Cors::new(config)
+            Cors::new(config, |_| false)
                 .lets_in(&method, &headers.chain([(HOST, HeaderValue::from_static("peer:9094"))]).collect())
         };
         let config = RestApiConfig::default();
@@ -204,7 +214,7 @@ mod tests {
         headers.insert(ORIGIN, HeaderValue::from_static("http://page.example"));
         headers.insert(ACCESS_CONTROL_REQUEST_METHOD, HeaderValue::from_static("POST"));
 
-        let answer = Cors::new(&config).preflight(&Method::OPTIONS, &headers).expect("a preflight request");
+        let answer = Cors::new(&config, |_| false).preflight(&Method::OPTIONS, &headers).expect("a preflight request");
 
         assert_eq!(answer.headers().get(ACCESS_CONTROL_ALLOW_ORIGIN), Some(&STAR));
         assert_eq!(answer.headers().get(ACCESS_CONTROL_ALLOW_CREDENTIALS), None);

@@ -151,12 +151,13 @@ impl HttpApi {
         let log = AccessLog::named(K::LOG, folder, &config.http_log_file).map_err(|e| failed(e.to_string()))?;
         let Parts { guard, warnings, metrics, tracer, streams, settings, .. } = parts;
         let policy = settings.follow(config);
+        let section = cluster_component::config::section_path::<ApiConfig<K>>();
         let access = Access {
             guard: guard.listening_at(&addresses, &config.allowed_hosts),
             warnings,
             token_lifetime: policy.map(|config| config.token_lifetime.get()),
             stopping: OnceLock::new(),
-            cors: policy.map(Cors::new),
+            cors: policy.map(move |config| Cors::new(config, |key| settings.is_set(&format!("{section}.{key}")))),
             headers: config.extra_headers().map_err(|e| failed(e.message))?,
         };
         Ok(Self {

@@ -7,12 +7,16 @@ use serde_json::json;
 use std::io::{Read, Write};
 
 fn allows_origin(peer: &Peer) -> bool {
+    response_to_page(peer).contains("https://b.example")
+}
+
+fn response_to_page(peer: &Peer) -> String {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", crate::place::port_of(&peer.api))).expect("connected");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
     write!(stream, "GET /version HTTP/1.0\r\nOrigin: https://b.example\r\n\r\n").expect("sent");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("a response");
-    response.contains("https://b.example")
+    response
 }
 
 #[test]
@@ -35,6 +39,20 @@ fn proc_settings_reach_the_components_of_another_peer_and_outlast_its_restart() 
     let alone = peers[0].again();
     assert!(allows_origin(&alone));
     assert_eq!(alone.ctl(&["config", "get", "scrub_interval"]).stdout, "1s\n");
+}
+
+#[test]
+fn proc_an_empty_list_of_origins_as_a_setting_allows_none() {
+    let (_places, peers) = cluster(&[&service], |file| {
+        file["api"]["restapi"]["login"] = json!("cluster");
+        file["api"]["restapi"]["cors_allowed_origins"] = json!([]);
+    });
+    let allows_any = || response_to_page(&peers[0]).to_lowercase().contains("access-control-allow-origin");
+    assert!(allows_any());
+
+    assert_eq!(peers[0].ctl(&["config", "set", "restapi.cors_allowed_origins", "[]"]).code, 0);
+
+    assert!(!allows_any());
 }
 
 #[test]
