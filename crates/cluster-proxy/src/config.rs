@@ -126,7 +126,11 @@ impl IpfsProxyConfig {
     /// # Errors
     /// When it or its key cannot be used.
     pub fn tls(&self, folder: &std::path::Path) -> Result<Option<Tls>, ConfigError> {
-        let is_set = !self.ssl_cert_file.is_empty() || !self.ssl_key_file.is_empty();
+        let is_set = !self.ssl_cert_file.is_empty();
+        if is_set == self.ssl_key_file.is_empty() {
+            let text = "TLS needs both ipfsproxy.ssl_cert_file and ipfsproxy.ssl_key_file: set both, or neither";
+            return Err(ConfigError::new("ipfsproxy.ssl_cert_file", text));
+        }
         let loaded = is_set.then(|| Tls::load(folder.join(&self.ssl_cert_file), folder.join(&self.ssl_key_file)));
         loaded.transpose().map_err(|error| ConfigError::new("ipfsproxy.ssl_cert_file", error.to_string()))
     }
