@@ -89,8 +89,7 @@ impl Rules {
                 self.of_path(root.as_ref().unwrap_or(&Root::Domain(String::new())), &names)
             }
         };
-        let first = denial.split_whitespace().next().unwrap_or_default();
-        let denial = Rule::parse(first).ok().filter(|rule| !rule.allows);
+        let denial = Rule::parse(denial).ok().filter(|rule| !rule.allows);
         denial.iter().flat_map(|rule| &rule.subjects).filter_map(verdict).any(|verdict| verdict.allows)
     }
 

@@ -162,7 +162,13 @@ impl Shared {
             }),
             None => Some(format!("the denylist {} is not downloaded yet", name_of(url))),
         };
-        self.urls.get().iter().filter_map(warning).chain(self.saved.warning()).collect()
+        let urls = self.urls.get();
+        // Several can have one host.
+        let numbered = |(number, url)| {
+            let which = if urls.len() > 1 { format!(" (URL {number} in `deny ls`)") } else { String::new() };
+            Some(warning(url)? + &which)
+        };
+        (1..).zip(urls.iter()).filter_map(numbered).chain(self.saved.warning()).collect()
     }
 
     pub(super) fn lacks_subscription(&self) -> bool {
