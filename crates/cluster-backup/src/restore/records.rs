@@ -34,7 +34,12 @@ pub(super) async fn restore(
 ) -> Result<()> {
     add_missing(job, rpc, backup, (order, options), is_search).await?;
     // An interrupted restore can have written the settings.
-    if order.is_dry_run { Ok(()) } else { await_settings(job, rpc).await }
+    if !order.is_dry_run
+        && let Err(error) = await_settings(job, rpc).await
+    {
+        job.note(format!("cannot find out whether all members obey the denylist: {error}")).await;
+    }
+    Ok(())
 }
 
 async fn add_missing(
