@@ -94,13 +94,15 @@ fn likely_mistake(rule: &str) -> Option<&'static str> {
     let is_content = |text: &str| cluster_types::IpfsPath::parse_argument(text).is_ok();
     let mut words = rule.split_whitespace().take_while(|word| !word.starts_with('#'));
     let first = words.next()?;
-    // After a name, nothing tells a comment from the rest of that name.
     let has_names = |subject: &Subject| matches!(subject, Subject::Path { names, .. } if !names.is_empty());
-    let path = if Rule::parse(first).is_ok_and(|it| it.subjects.iter().any(has_names)) { rule } else { first };
+    let is_below_root = Rule::parse(first).is_ok_and(|it| it.subjects.iter().any(has_names));
     if words.any(|word| is_content(word) || word.starts_with("//")) {
         Some("give each rule as an argument of its own")
-    } else if path.contains(['?', '#']) {
-        Some("remove the query, the fragment or the comment; in a name, write %3F or %23")
+    } else if first.contains(['?', '#']) {
+        Some("remove the query or the fragment of the URL; in a name, write %3F or %23")
+    } else if is_below_root && (rule != first || is_exception(rule) && rule[1..].contains('+')) {
+        // Each reading would count, so an exception would allow a second path.
+        Some("it can be read in two ways: in a name, write %20 for a space and %2B for a plus, and add no comment")
     } else {
         let is_cid = |name: &str| name.parse::<cid::Cid>().is_ok();
         let is_rootless = |subject: &Subject| matches!(subject, Subject::Path { root: None, names, .. } if names.split('/').any(is_cid));

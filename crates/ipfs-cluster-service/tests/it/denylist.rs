@@ -56,7 +56,7 @@ fn proc_a_rule_counts_at_every_peer_with_the_answer_and_an_invalid_call_changes_
     }
     deny(&peers[0], &["rm", &format!("!{cid}")]);
     deny(&peers[0], &["add", "!/a%20b"]);
-    for ineffective in ["/a b", "/c d?download=true", "/c d#page=2", "/c # d.txt"] {
+    for ineffective in ["/a%20b", "/c d", "!/c d", "!/c+d", "/c # d.txt"] {
         assert_ne!(peers[0].ctl(&["deny", "add", ineffective]).code, 0, "{ineffective}");
     }
     deny(&peers[0], &["rm", "!/a%20b"]);
